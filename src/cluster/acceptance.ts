@@ -13,7 +13,8 @@ import { describeFindings, type Findings, NO_FINDINGS, updateFindings } from '..
 import { holdSnapshot } from '../storage/results.ts';
 import { besideCanary } from '../vault/canary.ts';
 import type { Cluster, Destination } from './cluster.ts';
-import type { DestinationState, Time } from './cluster-state.ts';
+import type { ClusterState, DestinationState, Time } from './cluster-state.ts';
+import { decidesAt } from './record.ts';
 
 /** Undefined if this node cannot know about it. Empty if there is none. */
 export async function findAcceptance(
@@ -54,25 +55,39 @@ export async function shareAcceptance(
 /** Some destinations are slow, such as restic repositories. */
 const SHARE_MS = MINUTE_MS;
 
-/** Stores the leader's findings. If that fails, only new nodes and those that lose their state are affected. */
+/**
+ * The leader stores its findings. Other nodes only add missing snapshots, because the leader might never have seen these. If
+ * that fails, only nodes that lack these facts are affected.
+ */
 export async function shareFindings(
   destination: Destination,
   state: DestinationState,
+  role: ClusterState['role'],
   listed: Findings,
   signal: AbortSignal,
 ): Promise<void> {
   // Retention could have deleted it during that listing, so another one has to confirm it.
   if (state.missing_since && state.missing_since === state.listed_at) return;
-  try {
-    const own = describeFindings(state);
-    if (isDeepStrictEqual({ ...own, accepted_at: null }, { ...listed, accepted_at: null })) return;
-    // Someone has accepted everything since the last listing.
-    const isOutdated = ({ accepted_at }: Findings) =>
-      destination.signatures !== undefined && (accepted_at ?? '') > (own.accepted_at ?? '');
-    const limited = anySignal([signal, AbortSignal.timeout(SHARE_MS)]);
-    await updateFindings(destination, (found) => (isOutdated(found) ? found : own), limited);
-  } catch (thrown) {
-    // Rethrows aborts and bugs.
-    toExpectedError(thrown, signal);
-  }
+  const own = describeFindings(state);
+  // Someone has accepted everything since the last listing.
+  const isOutdated = ({ accepted_at }: Findings) =>
+    destination.signatures !== undefined && (accepted_at ?? '') > (own.accepted_at ?? '');
+  const change = (found: Findings) => {
+    if (!decidesAt(state, role)) return withUnshared(found, own, state);
+    return isOutdated(found) ? found : own;
+  };
+  if (isDeepStrictEqual({ ...change(listed), accepted_at: listed.accepted_at }, listed)) return;
+  const limited = anySignal([signal, AbortSignal.timeout(SHARE_MS)]);
+  // Rethrows aborts and bugs.
+  await updateFindings(destination, change, limited).catch((error) => toExpectedError(error, signal));
+}
+
+/** The leader drops them again if its own "retain" would not keep them. */
+function withUnshared(found: Findings, own: Findings, { unshared = [] }: DestinationState): Findings {
+  const known = new Set(found.missing.map(({ name }) => name));
+  const added = own.missing.filter(
+    ({ name, taken_at }) =>
+      unshared.includes(name) && !known.has(name) && taken_at > (found.accepted_at ?? ''),
+  );
+  return { ...found, missing: [...added, ...found.missing] };
 }

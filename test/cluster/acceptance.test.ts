@@ -237,6 +237,28 @@ describe('what is missing at a destination', () => {
     expect(findingsOf(nodes[1])).toEqual(['missing']);
   });
 
+  it.each([
+    { last: 5, found: ['missing'] },
+    // The leader decides, because the standby could have an outdated "retain".
+    { last: 1, found: [] },
+  ])('reaches a leader that has never seen the snapshot and keeps $last', async ({ last, found }) => {
+    const { aws, clock, nodes } = await cluster('neither', { ...KEEP_ALL, last: 5 });
+    const retain = { ...KEEP_ALL, last };
+    const leader = await aScene([destinationOf(aws, { retain })], { clock, node: 'vault-0' });
+    const [lost] = [2, 1].map((minutes) => addSnapshot(aws, new Date(+clock.now() - minutes * MINUTE_MS)));
+    const loops = [start(nodes[1])];
+    await clock.advance(MINUTE_MS);
+    aws.objects.delete(`snaps/${lost}`);
+    await clock.advance(20 * MINUTE_MS);
+    loops.push(start(leader));
+    await clock.advance(10 * MINUTE_MS, 2);
+    const writes = aws.steps.filter((step) => step === `open ${FINDINGS}`);
+    await clock.advance(HOUR_MS, 2);
+    for (const { stop } of loops) await stop();
+    expect(findingsOf(leader)).toEqual(found);
+    expect(aws.steps.filter((step) => step === `open ${FINDINGS}`)).toEqual(writes);
+  });
+
   it('is only shared with other nodes after another check, because retention could have interfered', async () => {
     const { clock, aws, nodes } = await cluster('neither');
     const { loop, stop } = start(nodes[0]);

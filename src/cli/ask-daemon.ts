@@ -8,43 +8,39 @@ import type { Status } from '../monitoring/status.ts';
 import { findConfig, findOutsiderOf } from './clusters.ts';
 import { CONFIG, type Work } from './work.ts';
 
-/** A process on this host that responds. */
-interface RunningDaemon {
-  readonly status: Status;
-  post(command: string, query: Readonly<Record<string, string>>): Promise<unknown>;
+type Request = readonly [method: 'GET' | 'POST', path: string];
+
+export const STATUS: Request = ['GET', '/status'];
+
+export function command(name: string, query: Readonly<Record<string, string>>): Request {
+  return ['POST', `/${name}?${new URLSearchParams(query)}`];
 }
 
-/** Undefined if none is running on this host. Works even if its configuration has become invalid. */
-export async function findDaemon(
+/** Undefined if no daemon is running on this host. Works even if its configuration has become invalid. */
+export async function askDaemon<Answer>(
+  request: Request,
   { flags, host, stop }: Work,
-  kinds: readonly ('daemon' | 'watcher')[] = ['daemon'],
-): Promise<RunningDaemon | undefined> {
+  kind: 'daemon' | 'watcher' = 'daemon',
+): Promise<Answer | undefined> {
   const findOutsider = (file: string) => findOutsiderOf(file, host);
   const configured = await findSpoolPath(findConfig(flags), findOutsider).catch(() => undefined);
-  const directories = stateDirectories({ configured, ...host });
-  const sockets = kinds.flatMap((kind) => directories.map((directory) => socketIn(directory, kind)));
-  for (const socket of sockets) {
-    const status = (await ask(socket, 'GET', '/status', stop)) as Status | undefined;
-    if (status === undefined) continue;
-    const post: RunningDaemon['post'] = async (command, query) => {
-      const answer = await ask(socket, 'POST', `/${command}?${new URLSearchParams(query)}`, stop);
-      if (answer === undefined) throw new SnapshotError('no_daemon', 'the daemon has stopped');
-      return answer;
-    };
-    return { status, post };
+  for (const directory of stateDirectories({ configured, ...host })) {
+    const answer = await ask(socketIn(directory, kind), ...request, stop);
+    if (answer !== undefined) return answer as Answer;
   }
   return undefined;
 }
 
-/** On hosts without a daemon, this is the watcher. */
-export async function requireDaemon(work: Work): Promise<RunningDaemon> {
+/** On hosts without a daemon, the watcher answers. */
+export async function askDaemonOrWatcher<Answer>(request: Request, work: Work): Promise<Answer> {
   const config = findConfig(work.flags);
   if (config !== CONFIG && !existsSync(config))
     throw new SnapshotError('config_invalid', `${config}: no such file`, {
       advice: 'set the path with --config FILE',
     });
-  const found = await findDaemon(work, ['daemon', 'watcher']);
-  if (found) return found;
+  const answer =
+    (await askDaemon<Answer>(request, work)) ?? (await askDaemon<Answer>(request, work, 'watcher'));
+  if (answer) return answer;
   throw new SnapshotError('no_daemon', 'no daemon is running on this host');
 }
 
@@ -55,11 +51,11 @@ export async function requestSnapshot(
   work: Work,
 ): Promise<string | undefined> {
   try {
-    const daemon = await findDaemon(work);
-    const found = daemon?.status.clusters.find(({ vault }) => vault.id === clusterId);
-    if (!daemon || !found) return undefined;
-    const taken = (await daemon.post('snapshot', { cluster: found.cluster, ...query })) as RunResult;
-    return taken.snapshot?.name;
+    const status = await askDaemon<Status>(STATUS, work);
+    const found = status?.clusters.find(({ vault }) => vault.id === clusterId);
+    if (!found) return undefined;
+    const taken = await askDaemon<RunResult>(command('snapshot', { cluster: found.cluster, ...query }), work);
+    return taken?.snapshot?.name;
   } catch (error) {
     const { code, message } = toExpectedError(error, work.stop);
     if (code !== 'standby') work.host.err(`the daemon cannot take a snapshot: ${message}\n`);

@@ -84,6 +84,15 @@ export async function aScene({ places = ['local'], settings = {}, each = {} }: S
     folderOf,
     configure,
 
+    /** Writes the file of a cluster in `clusters_dir`, which has the local destination with its name. */
+    async configureCluster(name: string, keys: object) {
+      const clusters_dir = join(home, 'clusters');
+      await mkdir(clusters_dir, { recursive: true });
+      await writeFile(config, JSON.stringify({ clusters_dir, spool_path: join(home, 'state') }));
+      const cluster = { token: SECRET, local_storage: { path: folderOf(name) }, ...keys };
+      await writeFile(join(clusters_dir, `${name}.json`), JSON.stringify(cluster), { mode: 0o600 });
+    },
+
     /** Stores a snapshot like another node, at all destinations or only at those in `at`. */
     async put(hoursAgo: number, { at = places, archive, manifest, isBare }: PutOptions = {}) {
       const name = nameAt(hoursAgo);

@@ -1,13 +1,13 @@
 import { bytesOf } from '../../base/units.ts';
 import { type Status, summarizeFleet } from '../../monitoring/status.ts';
-import { requireDaemon } from '../ask-daemon.ts';
+import { askDaemonOrWatcher, STATUS } from '../ask-daemon.ts';
 import { selectNamed } from '../clusters.ts';
 import { ageOf, mergeResults, type Result, withCluster } from '../result.ts';
 import type { Work } from '../work.ts';
 
 /** Shows the problems and destinations that the daemon on this host reports. */
 export async function run(work: Work): Promise<Result> {
-  const { status } = await requireDaemon(work);
+  const status = await askDaemonOrWatcher<Status>(STATUS, work);
   const clusters = selectNamed('cluster', status.clusters, work.flags.cluster, ({ cluster }) => cluster);
   const results = clusters.map(({ key, destinations, problems }) => {
     const rows = destinations.map((row) => ({ ...row }));

@@ -75,7 +75,8 @@ export function serveStorage(open: (settings: unknown) => Promise<Storage>): Ser
       yield JSON.stringify({ location: storage.locate(objectKey('KEY')) });
     }
   };
-  return createServer((request, response) => {
+  // By default, Node would end an upload after five minutes.
+  return createServer({ requestTimeout: 0 }, (request, response) => {
     const gone = new AbortController();
     response.once('close', () => gone.abort(new SnapshotError('stopped', 'the command has ended')));
     void respond(answer(request, gone.signal), response);

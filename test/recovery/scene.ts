@@ -41,6 +41,8 @@ export interface Scene {
    * Runs a command in this process, and checks that it leaves nothing behind. `answer` is called for each prompt.
    */
   call(args: readonly string[], env?: Settings, answer?: () => Promise<string>): Promise<Output>;
+  /** Like Ctrl-C during the last command. */
+  interrupt(): void;
   /** Returns the host's log. */
   logged(): Promise<string>;
 }
@@ -82,10 +84,12 @@ export async function makeScene(
     HOME: directory,
     VAULT_TOKEN: node.rootToken,
   };
+  let last: FakeHost;
   const call: Scene['call'] = async (argv, more = {}, answer) => {
     const isStdinTerminal = answer !== undefined;
     const own = { env: { ...env, ...more }, homeDirectory: directory, logger };
     const host = new FakeHost({ argv, ...own, isStdinTerminal });
+    last = host;
     const code = await run(Object.assign(host, { command: PROGRAM, ...(answer && { readLine: answer }) }));
     await expectNothingLeft(state);
     const output = host.stdout.startsWith('{') ? JSON.parse(host.stdout) : { rows: [], problems: [] };
@@ -97,7 +101,7 @@ export async function makeScene(
     return String(rows[0]?.name);
   };
   const logged = () => readFile(log, 'utf8');
-  return { directory, config, destination, state, take, call, logged };
+  return { directory, config, destination, state, take, call, logged, interrupt: () => last.send('SIGINT') };
 }
 
 export const restore = (scene: Scene, ...args: readonly string[]) =>

@@ -5,7 +5,7 @@ import { count, fieldOf } from '../base/fields.ts';
 import type { Log } from '../base/log.ts';
 import { delayAfter } from '../base/retry.ts';
 import type { Secret } from '../base/secret.ts';
-import { authMethodOf, type LoginSettings } from '../configuration/login.ts';
+import { authMethodOf, type LoginSettings, rulesOf } from '../configuration/login.ts';
 import { errorFields, hasCode, ignoring, SnapshotError, toSnapshotError } from '../errors.ts';
 import { authenticate, type LoginDeps, readCredentials, type TokenInfo } from './login.ts';
 import type { Ask, Server } from './server.ts';
@@ -15,8 +15,6 @@ const CHECK_MS = 60_000;
 /** Avoids a flood of requests if the TTL is very short. */
 const SOON_MS = 1_000;
 const CLOSE_MS = 5_000;
-/** Vault locks out users of these auth methods after five failed logins in 15 minutes. */
-const HAS_LOCKOUT = ['approle', 'userpass', 'ldap'];
 /** These errors are resolved as soon as the token works. */
 const OUTAGES = ['vault_sealed', 'vault_unreachable', 'vault_no_leader'] as const;
 
@@ -183,7 +181,7 @@ export class Session {
     } catch (error) {
       const attempts = (backoff?.attempts ?? 0) + 1;
       const untilMs = clock.monotonicMs() + (attempts === 1 ? 1 : 5) * 60_000;
-      if (hasCode(error, 'vault_login_failed') && HAS_LOCKOUT.includes(authMethodOf(settings)))
+      if (hasCode(error, 'vault_login_failed') && rulesOf(settings).hasLockout)
         this.#backoff = { error, credentials, attempts, untilMs };
       throw error;
     }

@@ -308,6 +308,11 @@ export function throwIfAborted(signal: AbortSignal): void {
   if (signal.aborted) throw abortReason(signal);
 }
 
+/** Returns undefined if the work fails. Rethrows aborts and bugs. */
+export async function ignoreFailure<Result>(work: Promise<Result>, signal: AbortSignal) {
+  return await work.catch((error: unknown) => void toExpectedError(error, signal));
+}
+
 /** Returns expected errors. Rethrows aborts and bugs. */
 export function toExpectedError(error: unknown, signal: AbortSignal): SnapshotError {
   throwIfAborted(signal);

@@ -31,6 +31,19 @@ export class StreamHash {
   }
 }
 
+/** Stops after the first chunk that exceeds the limit, so then the result is longer than that. */
+export async function readUpTo(limitBytes: number, stream: AsyncIterable<Uint8Array>): Promise<Buffer> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  for await (const chunk of stream) {
+    // A copy, because its memory can be reused.
+    chunks.push(Buffer.from(chunk));
+    bytes += chunk.length;
+    if (bytes > limitBytes) break;
+  }
+  return Buffer.concat(chunks);
+}
+
 /**
  * Frees the memory of a large buffer immediately. Otherwise about 60 MB accumulate before the garbage collector runs.
  * Only call this if the buffer is no longer used, because it becomes empty. Does nothing if the buffer shares its

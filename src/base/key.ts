@@ -33,9 +33,8 @@ export function within(prefix: KeyPrefix, name: string): ObjectKey {
  * below the prefix, which some servers list because they ignore the delimiter.
  */
 export function listedKey(prefix: KeyPrefix, name: string): ObjectKey | undefined {
-  return name.startsWith(prefix) && !name.slice(prefix.length).includes('/') && isObjectKey(name)
-    ? name
-    : undefined;
+  const isInside = name.startsWith(prefix) && !name.includes('/', prefix.length);
+  return isInside && isObjectKey(name) ? name : undefined;
 }
 
 /** The last segment of a key. */

@@ -1,9 +1,7 @@
 import { SnapshotError } from '../errors.ts';
 import { type Clock, pause } from './clock.ts';
-import { HOUR_MS } from './units.ts';
-
-const FIRST_DELAY_MS = 1_000;
-const MAX_DELAY_MS = 60_000;
+import { backoffMs } from './schedule.ts';
+import { HOUR_MS, MINUTE_MS } from './units.ts';
 
 export interface RetryOptions {
   /** The time left for further attempts. */
@@ -49,8 +47,7 @@ export async function retry<Result>(
 
 /** Exponential backoff up to a minute, with jitter, so that many daemons do not retry at the same time. */
 export function delayAfter(failures: number): number {
-  const ceiling = Math.min(FIRST_DELAY_MS * 2 ** Math.min(failures - 1, 30), MAX_DELAY_MS);
-  return Math.round(ceiling * (0.5 + Math.random() / 2));
+  return Math.round(backoffMs(failures, 1_000, MINUTE_MS) * (0.5 + Math.random() / 2));
 }
 
 /** Parses a Retry-After header with seconds or a date. At most an hour. 0 if it is missing or invalid. */

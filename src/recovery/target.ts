@@ -100,15 +100,14 @@ export interface Guard {
 
 /** Checks everything except for `requireSameCluster`. Already refuses snapshots whose manifest names another cluster. */
 export function checkTarget(snapshot: Snapshot, target: Target, accepted: AcceptedRisks): readonly Guard[] {
-  const guards = [
+  return [
     checkCluster(snapshot, target),
     checkSeal(snapshot, target),
     checkVersion(snapshot, target),
     checkAge(snapshot, accepted),
     checkHealth(target),
     checkSafety(accepted),
-  ];
-  return guards.filter((guard) => guard !== undefined);
+  ].filter((guard) => guard !== undefined);
 }
 
 function refuse(guard: Guard['guard'], found: string, advice: string, code: ErrorCode = 'refused'): Guard {

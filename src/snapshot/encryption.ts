@@ -6,7 +6,7 @@ import { createCipheriv, createSecretKey, hkdfSync, randomBytes } from 'node:cry
 import { release } from '../base/chunks.ts';
 import type { SecretSource } from '../base/secret.ts';
 import { keysIn, type Recipients } from '../configuration/recipients.ts';
-import { SnapshotError } from '../errors.ts';
+import { attempt, SnapshotError } from '../errors.ts';
 
 const CHUNK_BYTES = 65_536;
 const TAG_BYTES = 16;
@@ -124,11 +124,8 @@ async function* decrypt(file: AsyncIterable<Uint8Array>, identity: SecretSource 
   } catch (cause) {
     if (cause instanceof SnapshotError) throw cause;
     const { message } = cause as Error;
-    if (message.startsWith('no identity matched'))
-      throw new SnapshotError(
-        'no_identity',
-        `the snapshot is not encrypted to identity (${identity.origin})`,
-      );
+    const notOurs = `the snapshot is not encrypted to identity (${identity.origin})`;
+    if (message.startsWith('no identity matched')) throw new SnapshotError('no_identity', notOurs);
     throw new SnapshotError('archive_corrupt', `encryption: changed or incomplete: ${message}`, { cause });
   }
 }
@@ -136,14 +133,9 @@ async function* decrypt(file: AsyncIterable<Uint8Array>, identity: SecretSource 
 async function decrypterFor(identity: SecretSource) {
   const { Decrypter } = await import('age-encryption');
   const decrypter = new Decrypter();
-  for (const key of keysIn((await identity.read()).reveal())) {
-    try {
-      decrypter.addIdentity(key);
-    } catch {
-      throw notAnIdentity(identity);
-    }
-  }
-  return decrypter;
+  const keys = keysIn((await identity.read()).reveal());
+  if (attempt(() => keys.map((key) => decrypter.addIdentity(key)))) return decrypter;
+  throw notAnIdentity(identity);
 }
 
 /** Derives the public key from the first secret key. */

@@ -51,15 +51,12 @@ export async function* limitSize(
   expected = Number.POSITIVE_INFINITY,
   onBytes?: (bytes: number) => void,
 ): AsyncGenerator<Uint8Array, void, undefined> {
+  const tooLarge = `has more than ${expected} bytes, the size in its manifest`;
   let bytes = 0;
   for await (const chunk of stored) {
     // Before the yield, because the chunk's memory can be reused afterwards.
     bytes += chunk.length;
-    if (bytes > expected)
-      throw new SnapshotError(
-        'storage_mismatch',
-        `has more than ${expected} bytes, the size in its manifest`,
-      );
+    if (bytes > expected) throw new SnapshotError('storage_mismatch', tooLarge);
     yield chunk;
     onBytes?.(bytes);
   }

@@ -42,8 +42,7 @@ export function describeFindings(found: {
   readonly missing_drills?: readonly string[];
   readonly accepted_at?: string | undefined;
 }): Findings {
-  const { missing_drills = [] } = found;
-  return readFields(FINDINGS, { ...found, missing_drills });
+  return readFields(FINDINGS, { ...found, missing_drills: found.missing_drills ?? [] });
 }
 
 export function missingIn({ missing }: Findings): readonly StoredSnapshot[] {

@@ -81,13 +81,9 @@ export async function* readRestic(
   stdin: number | string = '',
 ): AsyncGenerator<Uint8Array, void, undefined> {
   throwIfAborted(signal);
-  const command = [
-    ...(existsSync(SHELL) ? [SHELL, '-c', KILL_WITH_PARENT] : []),
-    binary,
-    ...globalArgs,
-    ...args,
-  ];
-  const child = spawn(command[0]!, command.slice(1), {
+  const shell = existsSync(SHELL) ? [SHELL, '-c', KILL_WITH_PARENT] : [];
+  const [program = '', ...all] = [...shell, binary, ...globalArgs, ...args];
+  const child = spawn(program, all, {
     ...user,
     env,
     // In its own process group, so that Ctrl-C only reaches us.

@@ -1,3 +1,4 @@
+import { readUpTo } from '../base/chunks.ts';
 import { fieldOf } from '../base/fields.ts';
 import type { ObjectKey } from '../base/key.ts';
 import { type RetryOptions, retry } from '../base/retry.ts';
@@ -44,10 +45,8 @@ export async function store(
 
   const exists = () => new SnapshotError('storage_exists', `${subject}: already exists`);
 
-  const startDigest = () => startTransfer(storage, signal);
-
   const digestOf = async (chunks: AsyncIterable<Uint8Array>): Promise<TransferDigest> => {
-    const digest = await startDigest();
+    const digest = await startTransfer(storage, signal);
     for await (const _ of digest.of(chunks));
     return digest;
   };
@@ -124,7 +123,7 @@ export async function store(
     // Some services would replace the object, so check first. Without read permission, rely on the service.
     if (!options.replaces && (await ignoring(storage.stat(key, signal), 'storage_denied')))
       return await findEarlier();
-    const sent = await startDigest();
+    const sent = await startTransfer(storage, signal);
     hasUploaded = true;
     try {
       const source = sent.of(read(signal));
@@ -168,14 +167,8 @@ export async function readBytes(
   limitBytes: number,
   signal: AbortSignal,
 ): Promise<Buffer | undefined> {
-  const chunks: Buffer[] = [];
-  let size = 0;
-  for await (const chunk of storage.read(key, signal)) {
-    size += chunk.length;
-    if (size > limitBytes) return undefined;
-    chunks.push(Buffer.from(chunk));
-  }
-  return Buffer.concat(chunks);
+  const bytes = await readUpTo(limitBytes, storage.read(key, signal));
+  return bytes.length > limitBytes ? undefined : bytes;
 }
 
 export async function startTransfer(storage: Storage, signal: AbortSignal): Promise<TransferDigest> {

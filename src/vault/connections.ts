@@ -9,6 +9,7 @@ import {
   openRequest,
   sendRequest,
 } from '../base/http/client.ts';
+import { toConnectionError } from '../base/http/connection-error.ts';
 import { contextFor, type TlsSettings } from './tls.ts';
 
 /** The read buffer of a single connection. */
@@ -60,7 +61,8 @@ export class HttpConnections {
     try {
       return await exchange(outgoing, request.body, signal);
     } catch (error) {
-      if (this.#isSingle || !outgoing.reusedSocket || !isReset(error)) throw error;
+      const isReset = /^(ECONNRESET|EPIPE)$/.test(toConnectionError(error).code);
+      if (this.#isSingle || !outgoing.reusedSocket || !isReset) throw error;
       // The server has probably closed the idle connection before the request arrived.
       return await sendRequest(request, route, signal);
     }
@@ -81,8 +83,4 @@ function intoOneBuffer(): OnReadOpts {
       return true;
     },
   };
-}
-
-function isReset(error: unknown): boolean {
-  return error instanceof Error && 'code' in error && (error.code === 'ECONNRESET' || error.code === 'EPIPE');
 }

@@ -127,11 +127,8 @@ function explainTls(text: string, error: unknown) {
       advice:
         'set "tls.client_cert" and "tls.client_key" to a certificate from the CA that Vault\'s listener trusts',
     };
+  if (fieldOf(error, 'code') !== 'ERR_TLS_CERT_ALTNAME_INVALID') return undefined;
   const names = fieldOf(fieldOf(error, 'cert'), 'subjectaltname');
-  return fieldOf(error, 'code') === 'ERR_TLS_CERT_ALTNAME_INVALID'
-    ? {
-        message: `the certificate is not valid for ${fieldOf(error, 'host')}, only for ${names}`,
-        advice: 'use one of these names in "addr", or set "tls.server_name" to one of them',
-      }
-    : undefined;
+  const message = `the certificate is not valid for ${fieldOf(error, 'host')}, only for ${names}`;
+  return { message, advice: 'use one of these names in "addr", or set "tls.server_name" to one of them' };
 }

@@ -1,4 +1,4 @@
-import { unlessAborted, withDeadline } from '../base/deadline.ts';
+import { IdleTimeout } from '../base/deadline.ts';
 import { count, fieldOf, text } from '../base/fields.ts';
 import { toOneLine } from '../base/one-line.ts';
 import { type Environment, Secret } from '../base/secret.ts';
@@ -49,9 +49,8 @@ export async function readCredentials(
   // An unreachable metadata service must not block all later logins.
   const timeout = () => fail(`no credentials within ${CREDENTIALS_LIMIT_MS / 1000} s`);
   try {
-    return await withDeadline(signal, CREDENTIALS_LIMIT_MS, timeout, (limited) =>
-      unlessAborted(AUTH_METHODS[method]({ ...settings, role, mount, options }, credentials), limited),
-    );
+    const read = () => AUTH_METHODS[method]({ ...settings, role, mount, options }, credentials);
+    return await new IdleTimeout(signal, CREDENTIALS_LIMIT_MS, timeout).step(read);
   } catch (error) {
     if (error instanceof SnapshotError) throw error;
     const message = toOneLine(error instanceof Error ? error.message : String(error), 300);

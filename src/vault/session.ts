@@ -111,10 +111,8 @@ export class Session {
     this.#stop.abort();
     const limit = AbortSignal.timeout(CLOSE_MS);
     // Wait for a login in progress. Otherwise its token would never be revoked.
-    await Promise.allSettled([
-      this.#maintenance,
-      this.#pendingLogin && unlessAborted(this.#pendingLogin, limit),
-    ]);
+    const login = this.#pendingLogin && unlessAborted(this.#pendingLogin, limit);
+    await Promise.allSettled([this.#maintenance, login]);
     const active = this.#active;
     this.#active = undefined;
     if (active) await this.#revoke(active, limit);
@@ -171,10 +169,8 @@ export class Session {
       const token = await authenticate(server, request, signal);
       this.#backoff = undefined;
       this.#active = { ...token, expiresAtMs: clock.monotonicMs() + token.remainingMs };
-      log.debug(
-        { event: 'vault_login', method: authMethodOf(settings), life_ms: token.ttlMs },
-        'logged in to Vault',
-      );
+      const fields = { event: 'vault_login', method: authMethodOf(settings), life_ms: token.ttlMs };
+      log.debug(fields, 'logged in to Vault');
       this.#report(undefined);
       this.keepAlive();
       return this.#active;
@@ -261,11 +257,8 @@ export class Session {
     const before = this.#problem;
     this.#problem = error && { error, sinceMs: before?.sinceMs ?? clock.monotonicMs() };
     if (error?.code === before?.error.code) return;
-    if (error)
-      log.warn(
-        { event: 'vault_token_failed', ...errorFields(error) },
-        'cannot renew the Vault token or log in, retrying',
-      );
+    const message = 'cannot renew the Vault token or log in, retrying';
+    if (error) log.warn({ event: 'vault_token_failed', ...errorFields(error) }, message);
     else log.info({ event: 'vault_token_recovered' }, 'the Vault token is valid again');
   }
 }

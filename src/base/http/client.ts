@@ -9,6 +9,7 @@ import { request as httpsRequest } from 'node:https';
 import type { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { TLSSocket } from 'node:tls';
+import { readUpTo } from '../chunks.ts';
 import { timedOut } from '../deadline.ts';
 import { createAgent, type Route } from './agent.ts';
 
@@ -49,14 +50,8 @@ export async function readText(
   { body }: HttpResponse,
   limitBytes: number,
 ): Promise<{ readonly text: string; readonly isComplete: boolean }> {
-  const chunks: Uint8Array[] = [];
-  let bytes = 0;
-  for await (const chunk of body as AsyncIterable<Uint8Array>) {
-    chunks.push(chunk);
-    bytes += chunk.length;
-    if (bytes > limitBytes) break;
-  }
-  return { text: Buffer.concat(chunks).toString('utf8', 0, limitBytes), isComplete: bytes <= limitBytes };
+  const bytes = await readUpTo(limitBytes, body);
+  return { text: bytes.toString('utf8', 0, limitBytes), isComplete: bytes.length <= limitBytes };
 }
 
 /** Creates a request, maybe before it has a connection. `exchange` sends the body and waits for the response. */

@@ -1,11 +1,6 @@
 import { getSystemErrorMap } from 'node:util';
 
 /** Why there was no response, and the fix. */
-interface ConnectionFailure {
-  readonly message: string;
-  readonly advice?: string;
-}
-
 type Meaning = readonly [codes: RegExp, message: string, advice?: string];
 
 /** The first match wins. Other codes get the system's message. `CA_CERT` is replaced by the name of the setting. */
@@ -47,16 +42,13 @@ interface ConnectionError {
 }
 
 /** `caCert`: the name of the setting for the CA of this server. */
-export function explainConnectionError({ code, text }: ConnectionError, caCert: string): ConnectionFailure {
+export function explainConnectionError({ code, text }: ConnectionError, caCert: string) {
   const [, systemMessage = 'invalid response'] =
     [...getSystemErrorMap().values()].find(([one]) => one === code) ?? [];
   const [, message = systemMessage, advice] = MEANINGS.find(([codes]) => codes.test(code)) ?? [];
   // OpenSSL's reason is only in the error text: `…:error:0A00010B:SSL routines:function:reason:file:line:`.
   const reason = /:SSL routines:[^:]*:([^:]+):/.exec(text)?.[1];
-  return {
-    message: `${message} (${reason ?? code})`,
-    ...(advice && { advice: advice.replace('CA_CERT', caCert) }),
-  };
+  return { message: `${message} (${reason ?? code})`, advice: advice?.replace('CA_CERT', caCert) };
 }
 
 /**

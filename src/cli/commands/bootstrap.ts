@@ -2,7 +2,7 @@ import { hash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { HOUR_MS } from '../../base/units.ts';
-import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import { hasCode, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import {
   type BootstrapOptions,
   bootstrapServer,
@@ -105,9 +105,7 @@ async function explainInUse({ recovery, server }: Job, { cluster_id: id }: SealS
   if (!id)
     return `${address} is already initialized, but sealed: unseal it, and run this again to check whether it has the data of the snapshots`;
   // A working server must not fail because of a destination.
-  const found = await findCandidates(recovery, {}).catch((error: unknown) => {
-    toExpectedError(error, recovery.signal);
-  });
+  const found = await ignoreFailure(findCandidates(recovery, {}), recovery.signal);
   const wanted = found?.candidates.find(({ clusterId }) => clusterId)?.clusterId;
   if (!wanted || wanted === id) return `${address} is already initialized`;
   const message = `${address}: belongs to cluster ${id}, but the snapshots are from ${wanted}`;

@@ -9,10 +9,9 @@ import type { Work } from '../work.ts';
 export async function run(work: Work): Promise<Result> {
   const status = await askDaemonOrWatcher<Status>(STATUS, work);
   const clusters = selectNamed('cluster', status.clusters, work.flags.cluster, ({ cluster }) => cluster);
-  const results = clusters.map(({ key, destinations, problems }) => {
-    const rows = destinations.map((row) => ({ ...row }));
-    return withCluster(key, { rows, problems });
-  });
+  const results = clusters.map(({ key, destinations, problems }) =>
+    withCluster(key, { rows: destinations.map((row) => ({ ...row })), problems }),
+  );
   return { ...mergeResults(results), summary: summarize(status, clusters) };
 }
 

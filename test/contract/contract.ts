@@ -11,7 +11,7 @@ import type { Driver } from '../../src/storage/contract.ts';
 import type { Storage } from '../../src/storage/storage.ts';
 import { readBytes } from '../../src/storage/store.ts';
 import { type DestinationOptions, openStorage } from './open-storage.ts';
-import { collect, contentOf, digest, held, KEY, keysOf, NEVER, PREFIX, put, RETRY } from './steps.ts';
+import { contentOf, digest, held, KEY, keysOf, NEVER, PREFIX, put, RETRY } from './steps.ts';
 
 const MIB = 1024 * 1024;
 
@@ -112,7 +112,7 @@ export function describeGuarantees(name: string, make: () => Promise<Store>): vo
     it('returns the same size and time from every function', async () => {
       const stored = await put(storage, randomBytes(300_001));
       const found = await storage.stat(KEY, NEVER);
-      const [listed] = await collect(storage.list(PREFIX, NEVER));
+      const [listed] = await Array.fromAsync(storage.list(PREFIX, NEVER));
       expect(stored).toEqual(found);
       expect(found).toMatchObject({ key: KEY, size: 300_001 });
       expect(listed).toEqual({ key: KEY, size: 300_001, modifiedAt: found?.modifiedAt });
@@ -289,8 +289,8 @@ export function describeGuarantees(name: string, make: () => Promise<Store>): vo
       await put(storage, 'safe');
       const calls: Readonly<Record<string, (signal: AbortSignal) => Promise<unknown>>> = {
         put: (signal) => put(storage, 'x', { replaces: true, signal }),
-        list: (signal) => collect(storage.list(PREFIX, signal)),
-        read: (signal) => collect(storage.read(KEY, signal)),
+        list: (signal) => Array.fromAsync(storage.list(PREFIX, signal)),
+        read: (signal) => Array.fromAsync(storage.read(KEY, signal)),
         stat: (signal) => storage.stat(KEY, signal),
         delete: (signal) => storage.delete(KEY, signal),
         freeSpace: (signal) => storage.freeSpace(signal),

@@ -26,40 +26,21 @@ const asXml = echo('application/xml', (text) => {
 });
 const asJson = echo('application/json', (message) => JSON.stringify({ error: { code: 403, message } }));
 
+const S3 = { s3_bucket: 'bucket', s3_region: 'eu-west-3', s3_force_path_style: true };
+const S3_LOGIN = {
+  access_key_id: 'AKIAIOSFODNN7EXAMPLE',
+  secret_access_key: KEY,
+  session_token: `FwoGZXIvYXdz${KEY}`,
+};
+const azure = (keys: object) => ({ kind: 'azure', block: { container_name: 'box', ...keys } }) as const;
+
 it.each<[string, Reply, (endpoint: string) => DestinationOptions]>([
+  ['S3', asXml, (s3_endpoint) => ({ kind: 'aws', block: { ...S3, ...S3_LOGIN, s3_endpoint } })],
+  ['Azure, key', asXml, (endpoint) => azure({ endpoint, account_name: 'acme', account_key: ACCOUNT_KEY })],
   [
-    'S3',
+    'Azure, SAS',
     asXml,
-    (s3_endpoint) => ({
-      kind: 'aws',
-      block: {
-        ...{ s3_bucket: 'bucket', s3_region: 'eu-west-3', s3_endpoint, s3_force_path_style: true },
-        ...{
-          access_key_id: 'AKIAIOSFODNN7EXAMPLE',
-          secret_access_key: KEY,
-          session_token: `FwoGZXIvYXdz${KEY}`,
-        },
-      },
-    }),
-  ],
-  [
-    'Azure with a key',
-    asXml,
-    (endpoint) => ({
-      kind: 'azure',
-      block: { container_name: 'box', endpoint, account_name: 'acme', account_key: ACCOUNT_KEY },
-    }),
-  ],
-  [
-    'Azure with a shared access signature',
-    asXml,
-    (endpoint) => ({
-      kind: 'azure',
-      block: {
-        container_name: 'box',
-        account_key: `BlobEndpoint=${endpoint}/acme;SharedAccessSignature=${SAS}`,
-      },
-    }),
+    (at) => azure({ account_key: `BlobEndpoint=${at}/acme;SharedAccessSignature=${SAS}` }),
   ],
   ['Google', asJson, (endpoint) => ({ kind: 'gcp', block: { bucket: 'bucket', endpoint } })],
 ])('hides secrets from a server response that includes the request: %s', async (_, reply, destinationAt) => {

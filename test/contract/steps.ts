@@ -16,12 +16,6 @@ export const RETRY: RetryOptions = {
 };
 export const ONCE: RetryOptions = { ...RETRY, remainingMs: () => -1 };
 
-export async function collect<Item>(items: AsyncIterable<Item>): Promise<Item[]> {
-  const all: Item[] = [];
-  for await (const item of items) all.push(item);
-  return all;
-}
-
 /** Like the spool, reuses the memory of a chunk for the next one. */
 export async function* chunksOf(content: Uint8Array): AsyncGenerator<Uint8Array, void, undefined> {
   const buffer = Buffer.alloc(262_144);
@@ -42,7 +36,9 @@ export function put(storage: Storage, content: string | Buffer, change: Change =
 }
 
 export async function keysOf(storage: Storage, prefix = 'snapshots'): Promise<string[]> {
-  return (await collect(storage.list(keyPrefix(prefix), NEVER))).map(({ key }) => key as string).sort();
+  return (await Array.fromAsync(storage.list(keyPrefix(prefix), NEVER)))
+    .map(({ key }) => key as string)
+    .sort();
 }
 
 export async function contentOf(storage: Storage, key = KEY): Promise<Buffer> {

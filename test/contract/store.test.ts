@@ -116,24 +116,10 @@ describe('an upload with retries', () => {
     });
   });
 
-  it('does not delete an alias that another run has replaced', async () => {
-    const newer = { bytes: Buffer.from('a newer snapshot'), modifiedAt: new Date(0) };
-    const objects = new Map();
-    const wrap = (driver: Driver): Driver => ({
-      ...driver,
-      put: async (...given) => {
-        await driver.put(...given);
-        objects.set(KEY, newer);
-      },
-    });
-    const storage = new MemoryStorage({ objects, wrap });
-    await expect(put(storage, CONTENT, { replaces: true })).rejects.toMatchObject({
-      code: 'storage_mismatch',
-    });
-    expect(objects.get(KEY)).toBe(newer);
-  });
-
-  it('does not delete the other of two concurrent uploads', async () => {
+  it.each([
+    ['an alias that another run has replaced', 'storage_mismatch', { replaces: true }],
+    ['the other of two concurrent uploads', 'storage_exists', { retries: RETRY }],
+  ])('does not delete %s', async (_, code, change) => {
     const other = { bytes: Buffer.from('from another process'), modifiedAt: new Date(0) };
     const objects = new Map();
     const wrap = (driver: Driver): Driver => ({
@@ -141,15 +127,15 @@ describe('an upload with retries', () => {
       put: async (...given) => {
         await driver.put(...given);
         objects.set(KEY, other);
-        return { tag: 'ours' };
+        // An alias must be safe without tags.
+        return 'replaces' in change ? undefined : { tag: 'ours' };
       },
       stat: async (...given) => {
         const found = await driver.stat(...given);
         return found && { ...found, tag: 'theirs' };
       },
     });
-    const storing = put(new MemoryStorage({ objects, wrap }), CONTENT, { retries: RETRY });
-    await expect(storing).rejects.toMatchObject({ code: 'storage_exists' });
+    await expect(put(new MemoryStorage({ objects, wrap }), CONTENT, change)).rejects.toMatchObject({ code });
     expect(objects.get(KEY)).toBe(other);
   });
 });

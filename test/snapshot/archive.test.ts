@@ -311,11 +311,7 @@ describe('the verifier', () => {
     ],
     [
       'returns the versions of all leaders',
-      [
-        ...initialisedVault(),
-        { key: 'core/versions/1.20.0', value: '' },
-        { key: 'core/versions/1.21.0', value: '' },
-      ],
+      withCore('versions/1.20.0', 'versions/1.21.0'),
       { versions: ['1.20.0', '1.21.0'] },
     ],
     ['recognizes Vault', withCore('master'), { product: 'vault' }],
@@ -327,7 +323,7 @@ describe('the verifier', () => {
     ],
     [
       'uses the last record with the same name, like a server',
-      [...initialisedVault(), { key: 'core/hsm/barrier-unseal-keys', value: '' }],
+      withCore('hsm/barrier-unseal-keys'),
       { sealFingerprint: 'e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855' },
     ],
     ['accepts an encrypted seal configuration', sealedBy('not json'), { seal: undefined, suspicious: [] }],

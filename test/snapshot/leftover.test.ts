@@ -13,64 +13,20 @@ const processes = (running: readonly number[]) => ({
 });
 
 it.each([
-  { who: 'this process', owner: THIS_PROCESS, modifiedAt: JUST_NOW, expected: false },
-  { who: 'this process, a day ago', owner: THIS_PROCESS, modifiedAt: YESTERDAY, expected: false },
-  {
-    who: 'an earlier process with the same PID, as in a container',
-    owner: { ...THIS_PROCESS, startedMs: 4_000 },
-    modifiedAt: JUST_NOW,
-    expected: true,
-  },
-  {
-    who: 'another running process',
-    owner: { ...THIS_PROCESS, pid: 200 },
-    modifiedAt: JUST_NOW,
-    expected: false,
-  },
-  {
-    who: 'a process that was running a day ago, whose PID might be reused',
-    owner: { ...THIS_PROCESS, pid: 200 },
-    modifiedAt: YESTERDAY,
-    expected: true,
-  },
-  {
-    who: 'a dead process on this host',
-    owner: { ...THIS_PROCESS, pid: 300 },
-    modifiedAt: JUST_NOW,
-    expected: true,
-  },
-  {
-    who: 'another host',
-    owner: { ...THIS_PROCESS, host: 'vault-1', pid: 300 },
-    modifiedAt: JUST_NOW,
-    expected: false,
-  },
-  {
-    who: 'another host with the same PID',
-    owner: { ...THIS_PROCESS, host: 'vault-1' },
-    modifiedAt: JUST_NOW,
-    expected: false,
-  },
-  {
-    who: 'another host, a day ago',
-    owner: { ...THIS_PROCESS, host: 'vault-1', pid: 300 },
-    modifiedAt: YESTERDAY,
-    expected: true,
-  },
-  {
-    who: "a host whose name begins with this host's name",
-    owner: { ...THIS_PROCESS, host: 'vault-0-100', pid: 300 },
-    modifiedAt: JUST_NOW,
-    expected: false,
-  },
-  {
-    who: 'a file dated in the future',
-    owner: { ...THIS_PROCESS, host: 'vault-1' },
-    modifiedAt: new Date('2030-01-01T00:00:00Z'),
-    expected: false,
-  },
-])('treats a file from $who as abandoned: $goes', ({ owner, modifiedAt, expected }) => {
-  expect(isAbandoned(leftoverName('partial', owner), modifiedAt, processes([100, 200]))).toBe(expected);
+  ['this process', false, {}, JUST_NOW],
+  ['this process, a day ago', false, {}, YESTERDAY],
+  ['an earlier process with the same PID, as in a container', true, { startedMs: 4_000 }, JUST_NOW],
+  ['another running process', false, { pid: 200 }, JUST_NOW],
+  ['a process that was running a day ago, whose PID might be reused', true, { pid: 200 }, YESTERDAY],
+  ['a dead process on this host', true, { pid: 300 }, JUST_NOW],
+  ['another host', false, { host: 'vault-1', pid: 300 }, JUST_NOW],
+  ['another host with the same PID', false, { host: 'vault-1' }, JUST_NOW],
+  ['another host, a day ago', true, { host: 'vault-1', pid: 300 }, YESTERDAY],
+  ["a host whose name begins with this host's name", false, { host: 'vault-0-100', pid: 300 }, JUST_NOW],
+  ['another host, dated in the future', false, { host: 'vault-1' }, new Date('2030-01-01T00:00:00Z')],
+])('treats a file from %s as abandoned: %s', (_, expected, owner, modifiedAt) => {
+  const name = leftoverName('partial', { ...THIS_PROCESS, ...owner });
+  expect(isAbandoned(name, modifiedAt, processes([100, 200]))).toBe(expected);
 });
 
 it.each([

@@ -1,15 +1,15 @@
-import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
-import type { AddressInfo } from 'node:net';
+import type { IncomingMessage, ServerResponse } from 'node:http';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { Secret } from '../../src/base/secret.ts';
 import { connect } from '../../src/vault/server.ts';
+import { serve as serveHttp } from '../fakes/serve.ts';
 import { type FakeServer, type Script, startHttpVault, startRawVault } from '../fakes/vault/http-vault.ts';
 import { failure, NEVER } from './scene.ts';
 
 const TOKEN = 'hvs.averysecrettoken0123456789';
 const CALL = { path: 'sys/x', token: new Secret(TOKEN) };
 
-async function serve(script: Script): Promise<FakeServer> {
+async function serve(script: Script = () => ({ status: 200, json: {} })): Promise<FakeServer> {
   const server = await startHttpVault(script);
   onTestFinished(() => server.close());
   return server;
@@ -33,20 +33,14 @@ describe('call', () => {
   });
 
   it('ignores the token, namespace, URL and proxy in the environment', async () => {
-    const [server, other] = [
-      await serve(() => ({ status: 200, json: {} })),
-      await serve(() => ({ status: 200, json: {} })),
-    ];
+    const [server, other] = [await serve(), await serve()];
     for (const name of ['VAULT_TOKEN', 'VAULT_NAMESPACE', 'VAULT_PREFIX']) vi.stubEnv(name, TOKEN);
     for (const name of ['HTTP_PROXY', 'http_proxy', 'VAULT_ADDR']) vi.stubEnv(name, other.address);
     onTestFinished(() => void vi.unstubAllEnvs());
     await connect(server.address).call({ path: 'sys/x' }, NEVER);
-    expect(
-      server.requests.map(({ path, headers }) => [
-        path,
-        Object.keys(headers).filter((key) => /^x-/.test(key)),
-      ]),
-    ).toEqual([['sys/x', ['x-vault-request']]]);
+    expect(server.requests).toMatchObject([{ path: 'sys/x' }]);
+    const headers = Object.keys(server.requests[0]!.headers);
+    expect(headers.filter((name) => name.startsWith('x-'))).toEqual(['x-vault-request']);
     expect(other.requests).toEqual([]);
   });
 
@@ -70,7 +64,7 @@ describe('call', () => {
     'GET',
     'POST',
   ] as const)('does not follow the redirect of a %s, which could leak the token', async (method) => {
-    const other = await serve(() => ({ status: 200, json: {} }));
+    const other = await serve();
     const server = await serve(() => ({ status: 307, headers: { Location: `${other.address}/v1/sys/x` } }));
     const work = connect(server.address).call({ ...CALL, method, body: { a: 1 } }, NEVER);
     expect((await failure(work, TOKEN)).code).toBe('vault_no_leader');
@@ -88,28 +82,16 @@ describe('call', () => {
   });
 
   it.each([
-    {
-      name: 'a web page',
-      bytes: 'HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n<html></html>',
-      code: 'vault_unreachable',
-    },
-    {
-      name: 'incomplete JSON',
-      bytes: `HTTP/1.1 200 OK\r\nContent-Length: 40\r\n\r\n{"token":"${TOKEN}`,
-      code: 'vault_unreachable',
-    },
-    { name: 'a list', bytes: 'HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n[1]', code: 'vault_unreachable' },
-    {
-      name: 'an incomplete body',
-      bytes: 'HTTP/1.1 200 OK\r\nContent-Length: 999\r\n\r\n{}',
-      code: 'vault_unreachable',
-    },
-    { name: 'another protocol', bytes: 'SSH-2.0-OpenSSH_9.2\r\n', code: 'vault_unreachable' },
-    { name: 'an empty response', bytes: '', code: 'vault_unreachable' },
-  ])('reports $name as $code', async ({ bytes, code }) => {
+    ['a web page', 'HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n<html></html>'],
+    ['incomplete JSON', `HTTP/1.1 200 OK\r\nContent-Length: 40\r\n\r\n{"token":"${TOKEN}`],
+    ['a list', 'HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n[1]'],
+    ['an incomplete body', 'HTTP/1.1 200 OK\r\nContent-Length: 999\r\n\r\n{}'],
+    ['another protocol', 'SSH-2.0-OpenSSH_9.2\r\n'],
+    ['an empty response', ''],
+  ])('reports %s as vault_unreachable', async (_, bytes) => {
     const server = await startRawVault((socket) => socket.end(bytes));
     onTestFinished(() => server.close());
-    expect((await failure(connect(server.address).call(CALL, NEVER), TOKEN)).code).toBe(code);
+    expect((await failure(connect(server.address).call(CALL, NEVER), TOKEN)).code).toBe('vault_unreachable');
   });
 
   it('rejects an endless response', async () => {
@@ -144,25 +126,18 @@ async function countConnections(
 ) {
   const requests: string[] = [];
   const numbers = new Map<unknown, number>();
-  const server = createServer((request, response) => {
+  const server = await serveHttp((request, response) => {
     const isFirst = !numbers.has(request.socket);
     const number = numbers.get(request.socket) ?? numbers.size + 1;
     numbers.set(request.socket, number);
     requests.push(`${request.method} ${number}`);
     request.resume().once('end', () => act(request, response, isFirst));
   });
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
-  onTestFinished(() => {
-    server.close();
-    server.closeAllConnections();
-  });
-  const vault = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  onTestFinished(() => server.close());
+  const vault = connect(server.address);
   onTestFinished(() => vault.close());
-  return {
-    requests,
-    vault,
-    send: (method: 'GET' | 'POST' = 'GET') => vault.call({ path: 'sys/x', method }, NEVER),
-  };
+  const send = (method: 'GET' | 'POST' = 'GET') => vault.call({ path: 'sys/x', method }, NEVER);
+  return { requests, vault, send };
 }
 
 describe('a connection', () => {
@@ -180,10 +155,8 @@ describe('a connection', () => {
 
   it('does not retry a request on a new connection, even if the response is lost', async () => {
     const { requests, send } = await countConnections((request) => void request.socket.resetAndDestroy());
-    expect([(await failure(send())).code, (await failure(send('POST'))).code]).toEqual([
-      'vault_unreachable',
-      'vault_unreachable',
-    ]);
+    for (const method of ['GET', 'POST'] as const)
+      expect((await failure(send(method))).code).toBe('vault_unreachable');
     expect(requests).toEqual(['GET 1', 'POST 2']);
   });
 

@@ -20,33 +20,15 @@ describe('checkVault', () => {
     return await client.check({ canary }, NEVER);
   }
 
+  const ONLY_DENY = ok({ data: { [SNAPSHOT]: ['deny'] } });
+
   it.each([
-    {
-      name: 'a sealed Vault',
-      answers: { 'sys/seal-status': ok({ ...SEAL, sealed: true }) },
-      check: 'seal and storage',
-      advice: 'unseal Vault',
-    },
-    {
-      name: 'a rejected login',
-      answers: { 'auth/approle/login': refused(400, 'invalid role or secret ID') },
-      check: 'auth method',
-      advice: 'check the credentials',
-    },
-    {
-      name: 'an expired token',
-      answers: { [CAPABILITIES]: DENIED },
-      check: 'auth method',
-      advice: 'replace the token',
-    },
-    {
-      name: 'a missing permission',
-      answers: { [CAPABILITIES]: ok({ data: { [SNAPSHOT]: ['deny'] } }) },
-      check: 'snapshot policy',
-      advice: `path "${SNAPSHOT}" { capabilities = ["read"] }`,
-    },
-  ])('stops at $name and shows the fix', async ({ answers, check: failed, advice }) => {
-    const results = await check(answers);
+    ['seal and storage', 'unseal Vault', 'sys/seal-status', ok({ ...SEAL, sealed: true })],
+    ['auth method', 'check the credentials', 'auth/approle/login', refused(400, 'invalid role or secret ID')],
+    ['auth method', 'replace the token', CAPABILITIES, DENIED],
+    ['snapshot policy', `path "${SNAPSHOT}" { capabilities = ["read"] }`, CAPABILITIES, ONLY_DENY],
+  ])('stops at "%s" and shows the fix: %s', async (failed, advice, path, reply) => {
+    const results = await check({ [path]: reply });
     expect(results.map((result) => [result.check, result.result])).toEqual(
       all.slice(0, all.indexOf(failed) + 1).map((name) => [name, name === failed ? 'FAIL' : 'ok']),
     );

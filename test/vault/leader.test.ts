@@ -25,72 +25,36 @@ async function roleOf(answers: Record<string, Reply>, isLocal = true) {
 }
 
 describe('leadership', () => {
-  it.each([
-    { name: 'the local node is the leader', leader: LEADER, role: 'leader', isAssumed: false },
-    { name: 'the local node is a standby', leader: STANDBY, role: 'standby' },
-    {
-      name: 'a standby has the same api_addr as the leader',
-      leader: { ...STANDBY, leader_address: 'http://127.0.0.1:8200' },
-      role: 'standby',
-    },
-    {
-      name: 'there is a single node without HA',
-      leader: { ha_enabled: false },
-      role: 'leader',
-      isAssumed: false,
-    },
-    { name: 'a standby hides the leader address', leader: NO_LEADER, health: health(true), role: 'standby' },
-    {
-      name: 'a load balancer forwards to the leader on this host',
-      leader: { ...LEADER, leader_address: 'https://10.0.0.1:8200' },
-      isLocal: false,
-      role: 'leader',
-      isAssumed: false,
-    },
-    {
-      name: 'a load balancer forwards to a standby, but the leader is on this host',
-      leader: { ...STANDBY, leader_address: 'https://node1:8200' },
-      isLocal: false,
-      role: 'leader',
-      isAssumed: false,
-    },
-    {
-      name: 'the leader address is the IPv6 address of this host, without a scheme',
-      leader: { ...STANDBY, leader_address: '[2001:0db8:0::1]:8200' },
-      isLocal: false,
-      role: 'leader',
-      isAssumed: false,
-    },
-    {
-      name: 'a load balancer forwards to the leader on another host',
-      leader: { ...LEADER, leader_address: 'https://10.0.0.2:8200' },
-      isLocal: false,
-      role: 'leader',
-      isAssumed: true,
-    },
-    {
-      name: 'all nodes have the same api_addr',
-      leader: LEADER,
-      isLocal: false,
-      role: 'leader',
-      isAssumed: true,
-    },
-    {
-      name: 'the leader address is invalid',
-      leader: { ...LEADER, leader_address: 'https://%zz' },
-      isLocal: false,
-      role: 'leader',
-      isAssumed: true,
-    },
-    {
-      name: 'a load balancer forwards to a standby, and the leader is on another host',
-      leader: STANDBY,
-      isLocal: false,
-      role: 'standby',
-    },
-  ])('is "$role" if $name', async ({ leader, isLocal, role, isAssumed, health: status = health() }) => {
-    const found = await roleOf({ 'sys/leader': ok(leader), 'sys/health': status }, isLocal);
-    expect(found).toMatchObject(role === 'leader' ? { role, isAssumed } : { role });
+  const ROLES = {
+    leader: { role: 'leader', isAssumed: false },
+    'assumed leader': { role: 'leader', isAssumed: true },
+    standby: { role: 'standby' },
+  };
+  type Case = [role: keyof typeof ROLES, condition: string, leader: object, isHealthy?: boolean];
+  const at = (leader_address: string, node: object = STANDBY) => ({ ...node, leader_address });
+
+  it.each<Case>([
+    ['leader', 'the local node is the leader', LEADER],
+    ['standby', 'the local node is a standby', STANDBY],
+    ['standby', 'a standby has the same api_addr as the leader', at('http://127.0.0.1:8200')],
+    ['leader', 'there is a single node without HA', { ha_enabled: false }],
+    ['standby', 'a standby hides the leader address', NO_LEADER, true],
+  ])('is "%s" if %s', async (role, _, leader, isHealthy) => {
+    const found = await roleOf({ 'sys/leader': ok(leader), 'sys/health': health(isHealthy) });
+    expect(found).toMatchObject(ROLES[role]);
+  });
+
+  it.each<Case>([
+    ['leader', 'it forwards to the leader on this host', at('https://10.0.0.1:8200', LEADER)],
+    ['leader', 'it forwards to a standby, but the leader is on this host', at('https://node1:8200')],
+    ['leader', "the leader has this host's IPv6 address, without a scheme", at('[2001:0db8:0::1]:8200')],
+    ['assumed leader', 'it forwards to the leader on another host', at('https://10.0.0.2:8200', LEADER)],
+    ['assumed leader', 'all nodes have the same api_addr', LEADER],
+    ['assumed leader', 'the leader address is invalid', at('https://%zz', LEADER)],
+    ['standby', 'it forwards to a standby, and the leader is on another host', STANDBY],
+  ])('is "%s" behind a load balancer if %s', async (role, _, leader) => {
+    const found = await roleOf({ 'sys/leader': ok(leader), 'sys/health': health() }, false);
+    expect(found).toMatchObject(ROLES[role]);
   });
 
   it("includes the leader's applied index and needs no token", async () => {
@@ -109,13 +73,10 @@ describe('leadership', () => {
   });
 
   it.each([
-    { name: 'names no leader', answers: { 'sys/leader': ok(NO_LEADER), 'sys/health': health() } },
-    {
-      name: 'has lost the connection to its leader',
-      answers: { 'sys/leader': ok(STANDBY), 'sys/health': health(false) },
-    },
-  ])('fails after ten seconds if the node $name', async ({ answers }) => {
-    const { client, clock } = await answering(answers);
+    ['names no leader', NO_LEADER, health()],
+    ['has lost the connection to its leader', STANDBY, health(false)],
+  ])('fails after ten seconds if the node %s', async (_, leader, status) => {
+    const { client, clock } = await answering({ 'sys/leader': ok(leader), 'sys/health': status });
     const failed = failure(client.leadership(NEVER));
     for (let passed = 0; passed < 10_000; ) passed += await clock.passWait();
     expect((await failed).code).toBe('vault_no_leader');

@@ -18,14 +18,6 @@ export const NOTHING = {
     server_name: undefined,
     skip_verify: false,
   },
-  vault_auth_method: undefined,
-  vault_auth_role: undefined,
-  vault_auth_path: undefined,
-  vault_auth_options: undefined,
-  role_id: undefined,
-  secret_id: undefined,
-  token: undefined,
-  token_path: undefined,
 } satisfies Omit<VaultSettings, 'addr'>;
 
 export function secret(read: string | (() => string)): SecretSource {

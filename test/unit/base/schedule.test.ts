@@ -7,27 +7,15 @@ const cron = (expression: string, timezone = 'UTC') => ({ kind: 'cron', expressi
 
 describe('nextTime', () => {
   it.each([
-    { rule: HOURLY, from: '2026-12-31T23:30:00Z', next: '2027-01-01T00:30:00.000Z' },
-    { rule: cron('0 * * * *'), from: '2026-01-01T12:00:00Z', next: '2026-01-01T13:00:00.000Z' },
-    { rule: cron('0 * * * *'), from: '2026-01-01T12:00:00.001Z', next: '2026-01-01T13:00:00.000Z' },
-    { rule: cron('0 3 29 2 *'), from: '2026-03-01T00:00:00Z', next: '2028-02-29T03:00:00.000Z' },
-    {
-      rule: cron('30 2 * * *', 'Europe/Berlin'),
-      from: '2026-03-28T12:00:00Z',
-      next: '2026-03-29T01:00:00.000Z',
-    },
-    {
-      rule: cron('30 2 * * *', 'Europe/Berlin'),
-      from: '2026-10-24T12:00:00Z',
-      next: '2026-10-25T00:30:00.000Z',
-    },
-    {
-      rule: cron('30 2 * * *', 'Europe/Berlin'),
-      from: '2026-10-25T00:30:00Z',
-      next: '2026-10-26T01:30:00.000Z',
-    },
-    { rule: cron('*/10 * * * * *'), from: '2026-01-01T00:00:55Z', next: '2026-01-01T00:01:00.000Z' },
-  ])('$rule.kind $rule.expression after $from is $next', ({ rule, from, next }) => {
+    [HOURLY, '2026-12-31T23:30:00Z', '2027-01-01T00:30:00.000Z'],
+    [cron('0 * * * *'), '2026-01-01T12:00:00Z', '2026-01-01T13:00:00.000Z'],
+    [cron('0 * * * *'), '2026-01-01T12:00:00.001Z', '2026-01-01T13:00:00.000Z'],
+    [cron('0 3 29 2 *'), '2026-03-01T00:00:00Z', '2028-02-29T03:00:00.000Z'],
+    [cron('30 2 * * *', 'Europe/Berlin'), '2026-03-28T12:00:00Z', '2026-03-29T01:00:00.000Z'],
+    [cron('30 2 * * *', 'Europe/Berlin'), '2026-10-24T12:00:00Z', '2026-10-25T00:30:00.000Z'],
+    [cron('30 2 * * *', 'Europe/Berlin'), '2026-10-25T00:30:00Z', '2026-10-26T01:30:00.000Z'],
+    [cron('*/10 * * * * *'), '2026-01-01T00:00:55Z', '2026-01-01T00:01:00.000Z'],
+  ])('of %j after %s is %s', (rule, from, next) => {
     expect(nextTime(rule, at(from)).toISOString()).toBe(next);
   });
 });

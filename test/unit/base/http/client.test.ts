@@ -1,19 +1,14 @@
-import { once } from 'node:events';
-import { createServer, type RequestListener } from 'node:http';
-import type { AddressInfo } from 'node:net';
+import type { RequestListener } from 'node:http';
 import { expect, it, onTestFinished } from 'vitest';
 import { readText, sendRequest } from '../../../../src/base/http/client.ts';
+import { serve as serveHttp } from '../../../fakes/serve.ts';
 
 const NEVER = new AbortController().signal;
 
 async function serve(listener: RequestListener): Promise<URL> {
-  const server = createServer(listener).listen(0, '127.0.0.1');
-  onTestFinished(() => {
-    server.close();
-    server.closeAllConnections();
-  });
-  await once(server, 'listening');
-  return new URL(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  const { address, close } = await serveHttp(listener);
+  onTestFinished(close);
+  return new URL(address);
 }
 
 it('closes the connection when the server responds without reading the whole request', async () => {

@@ -2,39 +2,31 @@ import { connect } from 'node:net';
 import { expect, it } from 'vitest';
 import { explainConnectionError, toConnectionError } from '../../../../src/base/http/connection-error.ts';
 
+const TLS_ADVICE = 'check the scheme and port of the URL';
+
 it.each([
-  ['ECONNREFUSED', 'connection refused (ECONNREFUSED)', undefined],
-  ['ECONNRESET', 'connection lost (ECONNRESET)', undefined],
-  ['TimeoutError', 'timed out (TimeoutError)', undefined],
-  ['ENOTFOUND', 'host name not found (ENOTFOUND)', 'check the host name and the DNS server'],
-  [
-    'CERT_NOT_YET_VALID',
-    'the certificate is not valid yet (CERT_NOT_YET_VALID)',
-    "correct this host's clock",
-  ],
+  ['ECONNREFUSED', 'connection refused', undefined],
+  ['ECONNRESET', 'connection lost', undefined],
+  ['TimeoutError', 'timed out', undefined],
+  ['ENOTFOUND', 'host name not found', 'check the host name and the DNS server'],
+  ['CERT_NOT_YET_VALID', 'the certificate is not valid yet', "correct this host's clock"],
   [
     'SELF_SIGNED_CERT_IN_CHAIN',
-    'the certificate was signed by an unknown CA (SELF_SIGNED_CERT_IN_CHAIN)',
+    'the certificate was signed by an unknown CA',
     'set "tls.ca_cert" to the CA that signed the certificate. If a proxy intercepts TLS, use its CA',
   ],
   [
     'ERR_TLS_CERT_ALTNAME_INVALID',
-    'the certificate is for another host name (ERR_TLS_CERT_ALTNAME_INVALID)',
+    'the certificate is for another host name',
     'use a host name that is in the certificate',
   ],
-  ['EPROTO', 'TLS handshake failed (EPROTO)', 'check the scheme and port of the URL'],
-  [
-    'ERR_SSL_WRONG_VERSION_NUMBER',
-    'TLS handshake failed (ERR_SSL_WRONG_VERSION_NUMBER)',
-    'check the scheme and port of the URL',
-  ],
-  ['HPE_INVALID_CONSTANT', 'the server does not use HTTP (HPE_INVALID_CONSTANT)', 'check the URL'],
-  ['ESOMETHING', 'invalid response (ESOMETHING)', undefined],
-])('explains %s: %s', (code, message, advice) => {
-  expect(explainConnectionError({ code, text: '' }, 'tls.ca_cert')).toEqual({
-    message,
-    ...(advice !== undefined && { advice }),
-  });
+  ['EPROTO', 'TLS handshake failed', TLS_ADVICE],
+  ['ERR_SSL_WRONG_VERSION_NUMBER', 'TLS handshake failed', TLS_ADVICE],
+  ['HPE_INVALID_CONSTANT', 'the server does not use HTTP', 'check the URL'],
+  ['ESOMETHING', 'invalid response', undefined],
+])('explains %s: %s', (code, fact, advice) => {
+  const message = `${fact} (${code})`;
+  expect(explainConnectionError({ code, text: '' }, 'tls.ca_cert')).toEqual({ message, advice });
 });
 
 it("includes OpenSSL's reason", () => {

@@ -58,7 +58,7 @@ export async function runEvent(event: string, world: World): Promise<void> {
   if (what === 'snapshot') await takeSnapshot(event, world, host!);
   if (what === 'configure') await configure([about, ...more], world);
   if (what === 'mistype') await mistype(Number(about) * MINUTE_MS, hosts);
-  if (what === 'lose') lose(about, world);
+  if (what === 'lose') await lose(about, world);
   if (what === 'delete') await deleteRecords(about, Number(more[0]), Number(more[1]), world);
   if (what === 'refill') world.contents.complete();
   if (what === 'restore') await restore(Number(about), more[0] === 'killed', world);

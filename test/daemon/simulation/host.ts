@@ -141,8 +141,10 @@ export class Host {
     const { sinceMs = START_MS } = this.settings.buckets.find(({ name }) => name === destination) ?? {};
     const knownMs = Math.max(sinceMs, this.forgottenMs);
     return all.filter(
-      ({ lostMs, endMs, isCertain, wasReported }) =>
-        (lostMs > knownMs || wasReported) && endMs > Date.now() - momentMs && (isCertain || momentMs >= 0),
+      ({ lostMs, endMs, isCertain, isShared }) =>
+        (lostMs > knownMs || isShared || momentMs > 0) &&
+        endMs > Date.now() - momentMs &&
+        (isCertain || momentMs >= 0),
     );
   }
 

@@ -1,7 +1,7 @@
 // One clock for all simulated hosts. It advances when all work has finished, except for timers.
 
 import { createGunzip } from 'node:zlib';
-import { vi } from 'vitest';
+import { onTestFinished, vi } from 'vitest';
 import { pause } from '../../../src/base/clock.ts';
 
 export const MINUTE_MS = 60_000;
@@ -12,23 +12,27 @@ export const START_MS = Date.parse('2026-03-01T12:00:00Z');
 /** Hours since the start, in the format of `SIM_PLAY`. */
 export const hoursAt = (ms = Date.now()) => `${((ms - START_MS) / HOUR_MS).toFixed(2)} h`;
 
-/** Work outside this thread, such as decompression or a new process. The clock waits for it. */
+/** Decompression, which runs outside this thread. The clock waits for it. */
 const working = new Set<unknown>();
-
-export async function standStill<Result>(work: Promise<Result>): Promise<Result> {
-  working.add(work);
-  return await work.finally(() => working.delete(work));
-}
 
 export function startTime(random: () => number): void {
   // The jitter of retries.
-  vi.spyOn(Math, 'random').mockImplementation(random);
+  replace(Math, 'random', random);
   vi.useFakeTimers({
     now: START_MS,
     toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval', 'Date'],
   });
-  vi.spyOn(performance, 'now').mockImplementation(() => Date.now() - START_MS);
+  replace(performance, 'now', () => Date.now() - START_MS);
   trackZlib();
+}
+
+/** Until the end of the test. A spy would keep each of millions of calls in memory. */
+function replace<Owner, Name extends keyof Owner>(owner: Owner, name: Name, instead: Owner[Name]): void {
+  const original = owner[name];
+  owner[name] = instead;
+  onTestFinished(() => {
+    owner[name] = original;
+  });
 }
 
 export async function passTime(untilMs: number): Promise<void> {
@@ -49,7 +53,6 @@ export async function sleep(ms: number, signal: AbortSignal): Promise<void> {
 
 export function endTime(): void {
   vi.useRealTimers();
-  vi.restoreAllMocks();
 }
 
 export function each(everyMs: number, work: () => unknown): void {
@@ -76,7 +79,7 @@ async function settle(): Promise<void> {
 function trackZlib(): void {
   const { prototype } = createGunzip().constructor;
   const { _transform: transform } = prototype;
-  vi.spyOn(prototype, '_transform').mockImplementation(function (this: unknown, ...given: unknown[]) {
+  replace(prototype, '_transform', function (this: unknown, ...given: unknown[]) {
     const [chunk, encoding, done] = given as [unknown, unknown, (...result: unknown[]) => void];
     working.add(done);
     transform.call(this, chunk, encoding, (...result: unknown[]) => {

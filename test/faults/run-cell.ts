@@ -170,6 +170,8 @@ async function runTwoDaemons(host: Host, servers: Servers, judge: Judge, program
   );
   await judgeSnapshots(host, judge);
   await both((daemon) => stopDaemon(daemon, judge, texts));
+  // A stop cancels retention, which can leave the manifest of a deleted snapshot for the next time.
+  await host.start(['prune']).ended;
   await judgeEnd(host, servers, judge, texts);
 }
 

@@ -5,6 +5,7 @@ import { count, fieldOf } from '../base/fields.ts';
 import type { Log } from '../base/log.ts';
 import { delayAfter } from '../base/retry.ts';
 import type { Secret } from '../base/secret.ts';
+import { HOUR_MS } from '../base/units.ts';
 import { authMethodOf, type LoginSettings } from '../configuration/login.ts';
 import { errorFields, hasCode, ignoring, SnapshotError, toSnapshotError } from '../errors.ts';
 import { authenticate, type LoginDeps, readCredentials, type TokenInfo } from './login.ts';
@@ -63,6 +64,8 @@ export class Session {
   #backoff: LoginBackoff | undefined;
   #maintenance: Promise<void> | undefined;
   #problem: TokenProblem | undefined;
+  /** Until then, a 403 does not replace a valid token. On the monotonic clock. */
+  #keepTokenUntilMs = 0;
 
   constructor(deps: SessionDeps) {
     this.#deps = deps;
@@ -84,6 +87,7 @@ export class Session {
   /** The next login does not wait, because the credentials might have been fixed. */
   resetLoginBackoff(): void {
     this.#backoff = undefined;
+    this.#keepTokenUntilMs = 0;
   }
 
   /** Keeps the token valid even while it is not needed: a standby can become the leader at any time. */
@@ -103,7 +107,7 @@ export class Session {
       return result;
     } catch (error) {
       if (!hasCode(error, 'vault_denied')) throw error;
-      if (!active.isFromLogin && !(await this.#isReplaced(active, signal))) throw error;
+      if (!(await this.#isWorthReplacing(active, server, signal))) throw error;
       return await workWith(await this.#replace(active, signal));
     }
   }
@@ -130,6 +134,16 @@ export class Session {
       ? active.ttlMs > 0 && remainingMs < Math.min(30_000, active.ttlMs / 20)
       : await this.#isReplaced(active, signal);
     return isOutdated ? await this.#replace(active, signal) : active;
+  }
+
+  /** A new token has the role's current policies. But each login can use up a secret_id, so that is tried once per hour. */
+  async #isWorthReplacing(active: ActiveToken, server: Server, signal: AbortSignal): Promise<boolean> {
+    if (!active.isFromLogin) return await this.#isReplaced(active, signal);
+    const nowMs = this.#deps.clock.monotonicMs();
+    const lookup = { path: 'auth/token/lookup-self', token: active.token };
+    if (nowMs < this.#keepTokenUntilMs) return !(await ignoring(server.call(lookup, signal), 'vault_denied'));
+    this.#keepTokenUntilMs = nowMs + HOUR_MS;
+    return true;
   }
 
   async #isReplaced({ token }: ActiveToken, signal: AbortSignal): Promise<boolean> {

@@ -12,10 +12,11 @@ export const SERVER_ADDRESS = '127.0.0.2';
 const API = { host: SERVER_ADDRESS, port: 8200 };
 const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin';
 
-/** Programs and libraries, which plugins can need, and the host's CA certificates. */
+/** Programs and libraries, which plugins can need, CA certificates and devices. Read-only: an audit log changes the mode of its file. */
 const MOUNTED = [
   ...['/usr', '/bin', '/sbin', '/lib', '/lib64', '/etc/alternatives', '/etc/ld.so.cache'],
   ...['/etc/ssl/certs', '/etc/pki/tls/certs', '/etc/pki/ca-trust'],
+  ...['/dev/null', '/dev/zero', '/dev/random', '/dev/urandom'],
 ];
 
 export type HostPort = Extract<Endpoint, { readonly host: string }>;
@@ -76,7 +77,7 @@ done
 findmnt -Rrno VFS-OPTIONS,TARGET "$PWD/root" | while read -r options target; do
   [ "$target" = "$PWD/root" ] || mount -o "remount,bind,$options,ro" "$target"
 done
-for path in /dev/null /dev/zero /dev/random /dev/urandom "$data"; do show "$path"; done
+show "$data"
 cd root
 # Vault needs at least one audit device that works.
 ln -s "$data/log" dev/log

@@ -180,6 +180,7 @@ it("isolates the server from this host's files, processes, sockets and network",
     network: `exec 5<>/dev/tcp/127.0.0.1/${node.settings.port}`,
     processes: `grep ${process.pid} /proc/*/status`,
     programs: 'touch /usr/bin/new',
+    devices: 'chmod 666 /dev/null',
     mounts: 'mount -o remount,bind,rw /usr',
     kernel: 'echo 1 > /proc/sys/kernel/panic',
   };

@@ -278,7 +278,7 @@ export interface Fault {
 
 /** For messages, such as `no such file or directory (ENOENT)`. For other errors, the code or the text. */
 export function reasonOf(error: unknown): string {
-  if (!(error instanceof Error && 'code' in error)) return String(error);
+  if (!(error instanceof Error && 'code' in error)) return String(error).replace(/^Error: /, '');
   const { code, errno }: NodeJS.ErrnoException = error as NodeJS.ErrnoException;
   return errno === undefined ? String(code) : `${getSystemErrorMessage(errno)} (${code})`;
 }

@@ -2,8 +2,7 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { lstat, readlink, stat } from 'node:fs/promises';
-import { constants } from 'node:os';
+import { constants, lstat, open, readlink, stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { addAbortSignal } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
@@ -15,32 +14,54 @@ export interface User {
 }
 
 const NOBODY = 65_534;
-const OTHERS_CAN_WRITE = 0o022;
+const GROUP_CAN_WRITE = 0o020;
+const ALL_CAN_WRITE = 0o002;
 const IS_STICKY = 0o1000;
 
 /** The user besides root who decides what is at this path: the owner of the file, of a directory above it, or of a link to one. */
 export async function ownerOf(given: string): Promise<User | undefined> {
   const path = resolve(given);
   const above = path === '/' ? undefined : await ownerOf(dirname(path));
-  const entry = above ? undefined : await ignoreMissing(lstat(path));
-  if (entry === undefined) return above;
-  const { uid, gid, mode } = entry;
-  if (uid !== 0) return { uid, gid };
-  if (entry.isSymbolicLink()) return await ownerOf(resolve(dirname(path), await readlink(path)));
+  if (above) return above;
+  const entry = await ignoreMissing(lstat(path));
   // In a directory such as /tmp, other users can add files, but not replace ours.
-  return (mode & OTHERS_CAN_WRITE) !== 0 && (mode & IS_STICKY) === 0 ? { uid: NOBODY, gid } : undefined;
+  const { uid = 0, gid = 0, mode = 0 } = entry ?? (await ignoreMissing(stat(dirname(path)))) ?? {};
+  if (entry && mode & IS_STICKY && uid === 0) return undefined;
+  // A file can have root's group, although its owner is not a member.
+  if (uid !== 0) return { uid, gid: gid || NOBODY };
+  if (entry?.isSymbolicLink()) return await ownerOf(resolve(dirname(path), await readlink(path)));
+  if (mode & ALL_CAN_WRITE) return { uid: NOBODY, gid: NOBODY };
+  return mode & GROUP_CAN_WRITE ? { uid: NOBODY, gid } : undefined;
+}
+
+/** Like `ownerOf`, but undefined unless this process is root. */
+export async function outsiderAt(path: string): Promise<User | undefined> {
+  return (await ignoreMissing(stat('/proc/self')))?.uid === 0 ? await ownerOf(path) : undefined;
 }
 
 const READ_LIMIT_MS = 10_000;
-const READ_LIMIT_BYTES = 1_048_576;
+const READ_LIMIT_BYTES = 16_777_216;
+
+/** Refuses pipes and devices, which might never end. Root does not follow another user's link, which could lead to any file. */
+export async function readRegularFile(path: string, limitBytes = READ_LIMIT_BYTES): Promise<Buffer> {
+  const outsider = await outsiderAt(path);
+  if (outsider && (await lstat(path)).isSymbolicLink()) return await readAs(outsider, path);
+  await using file = await open(path, constants.O_NONBLOCK | (outsider ? constants.O_NOFOLLOW : 0));
+  const found = await file.stat();
+  if (!found.isFile()) throw new Error('not a regular file');
+  if (found.size > limitBytes) throw new Error(`larger than ${limitBytes} bytes`);
+  return await file.readFile();
+}
 
 /** The kernel checks whether that user can read the file. */
 export async function readAs({ uid, gid }: User, path: string): Promise<Buffer> {
   await stat(path);
   const signal = AbortSignal.timeout(READ_LIMIT_MS);
-  const child = spawn('/usr/bin/head', ['-c', `${READ_LIMIT_BYTES}`, '--', path], {
+  const child = spawn('/usr/bin/head', ['-c', `${READ_LIMIT_BYTES}`, '--', resolve(path)], {
     uid,
     gid,
+    // Through /proc/self/cwd, that user could reach a directory below /root.
+    cwd: '/',
     env: {},
     stdio: ['ignore', 'pipe', 'ignore'],
     // Without our terminal. Through it, that user could read what root types, and type commands.
@@ -48,15 +69,8 @@ export async function readAs({ uid, gid }: User, path: string): Promise<Buffer> 
     signal,
     killSignal: 'SIGKILL',
   });
-  try {
-    const [bytes, [code]] = await Promise.all([
-      buffer(addAbortSignal(signal, child.stdout)),
-      once(child, 'exit'),
-    ]);
-    if (code === 0) return bytes;
-    throw new Error(`exit code ${code}`);
-  } catch (cause) {
-    const denied = { code: 'EACCES', errno: -constants.errno.EACCES };
-    throw Object.assign(new Error(path, { cause }), denied);
-  }
+  const reading = Promise.all([buffer(addAbortSignal(signal, child.stdout)), once(child, 'exit')]);
+  const [bytes] = await reading.catch(() => []);
+  if (bytes && child.exitCode === 0) return bytes;
+  throw new Error(`permission denied for user ${uid}`);
 }

@@ -1,10 +1,9 @@
 // Where the configuration can refer to a secret.
 
-import { constants, open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { inTime } from '../base/file-system.ts';
 import { type Environment, Secret, type SecretSource } from '../base/secret.ts';
-import { readAs, type User } from '../base/user.ts';
+import { readAs, readRegularFile, type User } from '../base/user.ts';
 import { reasonOf, SnapshotError } from '../errors.ts';
 
 const MAX_BYTES = 65_536;
@@ -40,27 +39,13 @@ export function credentialSecret(name: string, env: Environment, reader?: User):
 }
 
 async function readSecretFile(path: string, reader?: User): Promise<Secret> {
-  const read = async () => (reader ? String(await readAs(reader, path)) : await readRegularFile(path));
+  const read = async () => String(await (reader ? readAs(reader, path) : readRegularFile(path, MAX_BYTES)));
   const text = await inTime(path, read).catch((cause: unknown) => {
-    if (cause instanceof SnapshotError) throw cause;
     throw unavailable(`${path}: ${reasonOf(cause)}`, { cause });
   });
   const secret = text.replace(/\r?\n$/, '');
   if (secret === '') throw unavailable(`${path} is empty`);
   return new Secret(secret);
-}
-
-async function readRegularFile(path: string) {
-  // Otherwise opening a named pipe would block until a writer connects.
-  const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
-  try {
-    const stat = await file.stat();
-    if (!stat.isFile()) throw unavailable(`${path}: not a regular file`);
-    if (stat.size > MAX_BYTES) throw unavailable(`${path}: larger than ${MAX_BYTES} bytes`);
-    return await file.readFile('utf8');
-  } finally {
-    await file.close();
-  }
 }
 
 function unavailable(message: string, options?: { cause?: unknown; advice?: string }): SnapshotError {

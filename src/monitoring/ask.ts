@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { IdleTimeout } from '../base/deadline.ts';
 import { isRecord } from '../base/fields.ts';
 import { isFileSystemError } from '../base/file-system.ts';
-import { sendRequest } from '../base/http/client.ts';
+import { readText, sendRequest } from '../base/http/client.ts';
 import { type Fault, reasonOf, SnapshotError } from '../errors.ts';
 
 const SILENCE_MS = 10_000;
@@ -30,23 +30,19 @@ export async function ask(
     });
   const silence = new IdleTimeout(signal, SILENCE_MS, hangs);
   const request = { method, url: new URL(path, 'http://localhost') };
-  const parts: Uint8Array[] = [];
+  let answer: unknown;
   try {
     const { status, body } = await silence.step(() => sendRequest(request, { socketPath }, silence.signal));
-    let left = LIMIT_BYTES;
-    for await (const part of silence.each(body as AsyncIterable<Uint8Array>)) {
-      left -= part.length;
-      if (left < 0) throw new SnapshotError('no_daemon', `${socketPath}: the response is too large`);
-      parts.push(part);
-    }
+    const { text, isComplete } = await readText({ body: silence.each(body) }, LIMIT_BYTES);
+    if (!isComplete) throw new SnapshotError('no_daemon', `${socketPath}: the response is too large`);
     if (status !== 200) throw new SnapshotError('no_daemon', `${socketPath}: status ${status}`);
+    answer = JSON.parse(text);
   } catch (cause) {
     if (cause instanceof SnapshotError) throw cause;
     if (isFileSystemError(cause, 'ENOENT', 'ENOTDIR', 'ECONNREFUSED')) return undefined;
     const reason = isFileSystemError(cause) ? reasonOf(cause) : 'the daemon stopped before it responded';
     throw new SnapshotError('no_daemon', `${socketPath}: ${reason}`, { cause });
   }
-  const answer: unknown = JSON.parse(Buffer.concat(parts).toString());
   if (!isRecord(answer) || !isRecord(answer.error)) return answer;
   const { code, message, advice } = answer.error as unknown as Fault;
   throw new SnapshotError(code, message, { advice });

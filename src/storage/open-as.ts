@@ -34,8 +34,8 @@ export async function openAsOther(
   const [program = '', ...args] = [...(service ?? []), ...host.command, SERVE, socketPath];
   // Not root's variables, which can contain tokens.
   const asUser = service ? {} : { ...user, env: { PATH: host.env.PATH } };
-  // The process ends with its input, even if this one is killed. It must not get our terminal: see `readAs`.
-  const child = spawn(program, args, { stdio: 'pipe', detached: true, ...asUser });
+  // The process ends with its input, even if this one is killed. It must get neither our terminal nor our directory: see `readAs`.
+  const child = spawn(program, args, { stdio: 'pipe', detached: true, cwd: '/', ...asUser });
   child.stderr.on('data', (text) => host.err(String(text)));
   child.stdin.on('error', () => undefined);
   const ready = once(child.stdout, 'data');

@@ -88,7 +88,7 @@ export async function* readRestic(
     ...args,
   ];
   const child = spawn(command[0]!, command.slice(1), {
-    ...user,
+    ...(user && { ...user, cwd: '/' }),
     env,
     // In its own process group, so that Ctrl-C only reaches us.
     detached: true,

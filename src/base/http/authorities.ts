@@ -1,9 +1,9 @@
-import { readFile } from 'node:fs/promises';
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls';
 import { reasonOf, SnapshotError } from '../../errors.ts';
 import { inTime } from '../file-system.ts';
 import type { Environment } from '../secret.ts';
 import { SharedCache } from '../shared.ts';
+import { readRegularFile } from '../user.ts';
 import type { Route } from './agent.ts';
 import { proxyFor } from './proxy.ts';
 
@@ -40,7 +40,7 @@ export async function routeTo(url: URL, env: Environment, caCertFiles: CaFiles):
 
 /** Node silently accepts a file without a certificate. */
 async function readPem(file: string): Promise<string> {
-  const text = await inTime(file, () => readFile(file, 'utf8')).catch((cause: unknown) => {
+  const text = await inTime(file, () => readRegularFile(file).then(String)).catch((cause: unknown) => {
     const message = `cannot read the CA certificate ${file}: ${reasonOf(cause)}`;
     // Retryable, because the file might appear later.
     throw new SnapshotError('storage_failed', message, { cause, advice: ADVICE });

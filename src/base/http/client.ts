@@ -46,12 +46,12 @@ export async function sendRequest(
 
 /** Reads a response as text, up to this size. Closes the connection if there is more. */
 export async function readText(
-  { body }: HttpResponse,
+  { body }: { readonly body: AsyncIterable<Uint8Array> },
   limitBytes: number,
 ): Promise<{ readonly text: string; readonly isComplete: boolean }> {
   const chunks: Uint8Array[] = [];
   let bytes = 0;
-  for await (const chunk of body as AsyncIterable<Uint8Array>) {
+  for await (const chunk of body) {
     chunks.push(chunk);
     bytes += chunk.length;
     if (bytes > limitBytes) break;

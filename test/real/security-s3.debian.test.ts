@@ -88,15 +88,8 @@ async function sceneFor(policy: Policy, more: Settings = {}, lock: Settings = {}
   });
 }
 
-async function keys(): Promise<readonly string[]> {
-  const { Contents = [] } = await admin.send(new ListObjectsV2Command({ Bucket: bucket }));
-  return Contents.map(({ Key = '' }) => Key).sort();
-}
-
-const KEY = 'vault/prod/raft_snapshot-1.snap';
-
 describe('the policies in docs/policies', () => {
-  const Key = KEY;
+  const Key = 'vault/prod/raft_snapshot-1.snap';
   const ASKED = {
     create: () => new PutObjectCommand({ Bucket: bucket, Key: `${Key}.new`, Body: 'x', IfNoneMatch: '*' }),
     replace: () => new PutObjectCommand({ Bucket: bucket, Key, Body: 'x', IfNoneMatch: '*' }),
@@ -160,7 +153,8 @@ describe('the daemon policy', () => {
         ({ level }) => level === 'warn' || level === 'error',
       ),
     ).toEqual([]);
-    expect((await keys()).filter((key) => key.endsWith('.snap'))).toHaveLength(1);
+    const { Contents } = await admin.send(new ListObjectsV2Command({ Bucket: bucket }));
+    expect(Contents?.filter(({ Key }) => Key?.endsWith('.snap'))).toHaveLength(1);
   });
 });
 

@@ -20,6 +20,7 @@ import {
   HOUR_MS,
   MINUTE_MS,
   NEVER,
+  runFor,
   type Scene,
   snapshotsIn,
   start,
@@ -257,6 +258,17 @@ describe('what is missing at a destination', () => {
     for (const { stop } of loops) await stop();
     expect(findingsOf(leader)).toEqual(found);
     expect(aws.steps.filter((step) => step === `open ${FINDINGS}`)).toEqual(writes);
+  });
+
+  it('is not passed on by a standby while "retain" changes', async () => {
+    const { aws, clock, nodes } = await cluster('neither', { ...KEEP_ALL, last: 5 });
+    const [lost] = [2, 1].map((minutes) => addSnapshot(aws, new Date(+clock.now() - minutes * MINUTE_MS)));
+    const reloaded = await aScene([destinationOf(aws, { retain: { ...KEEP_ALL, last: 7 } })], { clock });
+    reloaded.vault.leaderships = [STANDBY];
+    reloaded.state = await checkNow(nodes[1]);
+    aws.objects.delete(`snaps/${lost}`);
+    await runFor(reloaded, 2 * HOUR_MS);
+    expect(aws.objects.has(FINDINGS)).toBe(false);
   });
 
   it('is only shared with other nodes after another check, because retention could have interfered', async () => {

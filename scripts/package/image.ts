@@ -17,7 +17,7 @@ const DEBIAN_PACKAGES = [
   'libgcc-s1',
   // Dependencies of libgcc-s1: libc6, and a package with its license, whose name contains the GCC version.
   '?reverse-depends(?exact-name(libgcc-s1))',
-  // Only for `stty`, which hides the tokens and keys that you type.
+  // Only for `stty`, which hides the tokens and keys that you type, and `head`, with which root reads links in a ConfigMap.
   'coreutils',
 ];
 const ETC: Readonly<Record<string, string>> = {
@@ -107,7 +107,8 @@ async function fillRoot(
     const target = isPartial ? join(scratch, 'coreutils') : root;
     execFileSync('dpkg-deb', ['--extract', path, target]);
     if (isPartial) {
-      await copyFile(globSync(`${target}/**/bin/stty`)[0]!, join(root, 'usr/bin/stty'));
+      for (const name of ['stty', 'head'])
+        await copyFile(globSync(`${target}/**/bin/${name}`)[0]!, join(root, 'usr/bin', name));
       const license = 'usr/share/doc/coreutils/copyright';
       await cp(join(target, license), join(root, license));
     }

@@ -1,4 +1,4 @@
-import { chmod, cp, mkdir, readFile, stat, writeFile } from 'node:fs/promises';
+import { chmod, cp, mkdir, readFile, stat, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { scratchDirectory } from '../fakes/scratch.ts';
@@ -198,24 +198,24 @@ async function unpackImage(root: string): Promise<Readonly<Record<'User' | 'Env'
 }
 
 describe('the image', () => {
-  /** Runs the image like Kubernetes: with an unprivileged user, a read-only root and a volume for the state. */
-  async function start(scratch: string, args: readonly string[]): Promise<string> {
+  /** Runs the image like Kubernetes: with a read-only root and a volume for the state. */
+  async function start(scratch: string, user: number, args: readonly string[]): Promise<string> {
     const script = [
       'mount --bind "$1/root" "$1/root"',
       'mount -o remount,bind,ro "$1/root"',
       'mount --rbind /proc "$1/root/proc"',
       'mount --rbind /dev "$1/root/dev"',
-      `chown ${USER}:${USER} "$1/state"`,
+      `chown ${user}:${user} "$1/state"`,
       `mount --bind "$1/state" "$1/root${STATE}"`,
       'root=$1/root',
       'shift',
-      `exec env -i PATH=/usr/sbin:/usr/bin STATE_DIRECTORY=${STATE} chroot --userspec=${USER}:${USER} "$root" /usr/bin/vault-snapshotd "$@"`,
+      `exec env -i PATH=/usr/sbin:/usr/bin STATE_DIRECTORY=${STATE} chroot --userspec=${user}:${user} "$root" /usr/bin/vault-snapshotd "$@"`,
     ];
     const command = ['sh', '-euc', script.join('\n'), 'sh', scratch, ...args];
     return (await runHere('unshare', ['--mount', ...command])).stdout;
   }
 
-  it('takes a snapshot as an unprivileged user with a read-only root', async () => {
+  it.each([USER, 0])('takes a snapshot as user %i with a read-only root', async (user) => {
     const scratch = await scratchDirectory();
     for (const folder of ['root', 'state']) await mkdir(join(scratch, folder));
     expect(await unpackImage(join(scratch, 'root'))).toMatchObject({
@@ -225,9 +225,16 @@ describe('the image', () => {
     });
     expect((await stat(join(scratch, 'root', STATE))).uid).toBe(USER);
     await mkdir(join(scratch, 'root', dirname(CONFIG)));
-    const config = configuration({ local_storage: { path: join(STATE, 'snapshots') } });
+    // Like a ConfigMap: a link in a directory with mode 777.
+    const volume = join(scratch, 'root/volume');
+    await mkdir(volume);
+    await chmod(volume, 0o777);
+    await writeFile(join(volume, '..data'), role.roleId);
+    await symlink('..data', join(volume, 'role'));
+    const role_id = { file: '/volume/role' };
+    const config = configuration({ role_id, local_storage: { path: join(STATE, 'snapshots') } });
     await writeFile(join(scratch, 'root', CONFIG), config);
-    expect(JSON.parse(await start(scratch, ['--once', '--json']))).toMatchObject({ problems: [] });
+    expect(JSON.parse(await start(scratch, user, ['--once', '--json']))).toMatchObject({ problems: [] });
     const { stdout: found } = await runHere('find', [join(scratch, 'state/snapshots'), '-name', '*.snap']);
     await verifyArchive(await readFile(found.trim()));
   });

@@ -84,7 +84,7 @@ export async function* readRestic(
   const shell = existsSync(SHELL) ? [SHELL, '-c', KILL_WITH_PARENT] : [];
   const [program = '', ...all] = [...shell, binary, ...globalArgs, ...args];
   const child = spawn(program, all, {
-    ...user,
+    ...(user && { ...user, cwd: '/' }),
     env,
     // In its own process group, so that Ctrl-C only reaches us.
     detached: true,

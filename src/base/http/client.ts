@@ -47,7 +47,7 @@ export async function sendRequest(
 
 /** Reads a response as text, up to this size. Closes the connection if there is more. */
 export async function readText(
-  { body }: HttpResponse,
+  { body }: { readonly body: AsyncIterable<Uint8Array> },
   limitBytes: number,
 ): Promise<{ readonly text: string; readonly isComplete: boolean }> {
   const bytes = await readUpTo(limitBytes, body);

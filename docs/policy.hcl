@@ -1,5 +1,5 @@
 # The policy vault-snapshotd needs, for Vault and OpenBao:
-#   vault policy write snapshot policy.hcl
+#   vault policy write vault-snapshotd policy.hcl
 # Add it to the role or the token, together with "default", which allows a token to look up, renew and revoke itself.
 
 # The snapshot itself. It contains all of the cluster's secrets, encrypted: do not grant this permission to anything else.
@@ -12,7 +12,7 @@ path "secret/data/check_timestamp*" {
   capabilities = ["create", "update", "read"]
 }
 
-# Optional: the alert about a mass deletion then names the secrets engine by its path, not by its UUID.
-# path "sys/mounts" {
-#   capabilities = ["read"]
-# }
+# The paths of the secrets engines, for manifests and alerts. If you remove this, a mass deletion alert shows UUIDs.
+path "sys/mounts" {
+  capabilities = ["read"]
+}

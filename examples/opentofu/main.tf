@@ -141,6 +141,9 @@ resource "vault_policy" "snapshots" {
     path "secret/data/check_timestamp*" {
       capabilities = ["create", "update", "read"]
     }
+    path "sys/mounts" {
+      capabilities = ["read"]
+    }
   END
 }
 

@@ -7,7 +7,7 @@ Every error has a code that never changes its meaning. You find it in the log (\
 **A command exits with the code of its worst problem,** even with several clusters.
 
 - **0:** no problems. Notes without a code don't change the exit code.
-- **65:** a snapshot is damaged or differs from its manifest. This takes precedence over all other codes.
+- **65:** a snapshot is damaged or suspicious, or there was a mass deletion in Vault. This takes precedence over all other codes.
 - **69, 73, 74 and 75:** something is down, full or busy. A retry might work.
 - **77 and 78:** a permission is missing, or the configuration is invalid.
 - Other exit codes have a single meaning, such as 3 for missing snapshots, 4 for an overdue one and 5 for a failed safety check.
@@ -15,7 +15,7 @@ Every error has a code that never changes its meaning. You find it in the log (\
 ## All codes
 
 The daemon retries after every error: within five minutes if the error can resolve itself, otherwise within fifteen.
-If only some destinations fail, they get the next snapshot, or another one within an hour.
+If only some destinations fail, they get the next scheduled snapshot, or an extra one within an hour.
 
 | code | exit | can resolve itself | fix |
 | --- | --- | --- | --- |

@@ -93,7 +93,7 @@ const MEANINGS = {
   },
   storage_no_space: {
     exitCode: 73,
-    advice: 'free space at the destination, or lower "retain" and run "vault-snapshotd prune"',
+    advice: 'free up space at the destination, or lower its own "retain" and run "vault-snapshotd prune"',
   },
   storage_failed: {
     exitCode: 74,

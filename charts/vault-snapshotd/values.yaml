@@ -30,12 +30,12 @@ cronjob:
 
 # For the mode drill.
 drill:
-  # The image of your servers, such as hashicorp/vault:1.21 or openbao/openbao:2.7, and the program in it.
+  # The image of your servers, such as hashicorp/vault:1.21 or openbao/openbao:2.7, and the binary in it.
   serverImage: ''
   serverProgram: /bin/vault
   # The `seal` stanza of your servers, if they use auto-unseal.
   seal: ''
-  # Where the audit devices of the cluster write. The temporary server has empty directories there.
+  # Where the audit devices of the cluster write. The isolated server has empty directories there.
   auditDirs: [/vault/audit, /openbao/audit, /var/log]
 
 serviceAccount:
@@ -100,5 +100,5 @@ networkPolicy:
   enabled: false
   # Rules as in a NetworkPolicy: Vault and the destinations.
   egress: []
-  # Which pods may read the metrics, as in a NetworkPolicy. Default: all.
+  # Which pods can read the metrics, as in a NetworkPolicy. Default: all.
   from: []

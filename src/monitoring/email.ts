@@ -14,7 +14,7 @@ export interface Envelope {
 
 const LIMIT_MS = 45_000;
 const URL_ADVICE =
-  'write it as smtps://user:password@host, with special characters of the password encoded for a URL';
+  'write it as smtps://user:password@host, and percent-encode special characters in the password';
 
 /** Resolves with the server's host. */
 export async function sendMail(

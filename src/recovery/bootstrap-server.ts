@@ -44,7 +44,7 @@ export async function bootstrapServer(
   await refuseOtherSeal(server, snapshot);
   const temporary = await initialize(server, snapshot, marker);
   const isEmpty = () => isStillEmpty(server, temporary);
-  const notReady = () => server.fault('failed', 'not ready after its initialization', READ_LOG);
+  const notReady = () => server.fault('failed', 'not ready after initialization', READ_LOG);
   if (await server.until(isEmpty, READY_MS, notReady)) {
     const facts = await server.describe();
     await requireEmptyCluster(server, snapshot, facts, temporary.token);

@@ -23,7 +23,7 @@ export interface SnapshotSecrets {
 export async function readSecrets(recovery: Recovery, paths: readonly string[], rules: ChoiceRules) {
   const { unseal, host } = recovery;
   const start = (name: string) => {
-    const action = paths.length > 0 ? `reads ${paths.join(', ')} from` : 'tries the keys of';
+    const action = paths.length > 0 ? `reads ${paths.join(', ')} from` : 'tests unseal keys on';
     writeAuditLog(`${action} ${name}`, host);
     return new SecretReader({ unseal, paths });
   };
@@ -104,7 +104,7 @@ async function readAnyCopy(
 export function openAuthentic({ name, summary, kit }: Snapshot, keys: readonly Secret[]): Barrier {
   const barrier = openBarrier(summary, keys);
   if (kit || barrier.hasSealed(summary)) return barrier;
-  throw new SnapshotError('suspicious', `${name}: its checksums are not from the cluster of its secrets`, {
+  throw new SnapshotError('suspicious', `${name}: its checksums and secrets are from different clusters`, {
     advice: 'use another snapshot with --before TIME, and find out who can write to the destination',
   });
 }

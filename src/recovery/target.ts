@@ -225,7 +225,7 @@ function readIdWithKeys(
   }
   const nodes = summary.meta.servers.map(({ id }) => id).join(', ');
   const own = cluster_name || cluster_id;
-  const message = `${name}: does not have the unseal keys of ${own}, so it might be from another cluster (nodes: ${nodes})`;
+  const message = `${name}: was not sealed with the keys of ${own}, so it might be from another cluster (nodes: ${nodes})`;
   const advice = `add --keys FILE with the unseal keys from when the snapshot was taken, if ${own} was rekeyed since`;
   throw new SnapshotError('refused', message, { advice });
 }

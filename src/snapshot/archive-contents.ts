@@ -144,7 +144,7 @@ export function* readHeader(bytes: ByteReader, name: string) {
   }
   const { type, path, writtenAt } = header;
   const size = Number(largeSize ?? header.size);
-  if (path !== name || type !== '0') throw damaged(`has ${JSON.stringify(path)} instead of ${name}`);
+  if (path !== name || type !== '0') throw damaged(`contains ${JSON.stringify(path)} instead of ${name}`);
   if (!Number.isSafeInteger(size)) throw damaged(`the size of ${name} cannot be read`);
   // Starts the checksum of the file's contents.
   bytes.digest();

@@ -115,9 +115,9 @@ async function lookUp(server: Server, given: string | undefined, signal: AbortSi
 }
 
 const USED_UP =
-  'deliver a new one, which every start of the daemon needs. If this one was new, an attacker might have used it: revoke all secret IDs of this role';
+  'provide a new wrapped secret_id: each start of the daemon needs one. If it was already new, an attacker might have used it: revoke all secret IDs of this role';
 const REPLACED =
-  'revoke all secret IDs of this role, because an attacker might have replaced this one. Then deliver a new wrapped secret_id';
+  'revoke all secret IDs of this role, because an attacker might have replaced this one. Then provide a new wrapped secret_id';
 
 /** Before unwrapping, checks the creation path, because an attacker could have replaced the wrapping token. */
 async function unwrap(

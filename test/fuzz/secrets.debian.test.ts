@@ -123,6 +123,6 @@ it('rejects oversized mount tables, because they stay in memory until it has the
   }));
   const entries = [...after, ...endless].sort((a, b) => (a.key < b.key ? -1 : 1));
   await expect(read(entries)).rejects.toMatchObject({
-    message: 'archive: its tables of mounts are too large',
+    message: 'archive: its mount tables are too large',
   });
 });

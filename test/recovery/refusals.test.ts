@@ -113,7 +113,7 @@ describe('--keys', () => {
     const { code, stderr } = await scene.call(['drill', '--keys', file]);
     expect({ code, stderr }).toEqual({
       code: 1,
-      stderr: `vault-snapshotd: file ${file}: has text that is not an unseal key (wrong_unseal_keys)
+      stderr: `vault-snapshotd: file ${file}: contains text that is not an unseal key (wrong_unseal_keys)
 fix: pass only the keys, one per line\n`,
     });
   });

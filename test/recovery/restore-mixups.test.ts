@@ -107,7 +107,7 @@ const ATTEMPTS: Readonly<
 
   'downloads the file without its manifest': async (_, payments) => ({
     args: ['--snapshot', await download(payments)],
-    error: 'does not have the unseal keys of',
+    error: 'was not sealed with the keys of',
   }),
 
   'adds the missing unseal keys of that cluster': async (_, payments) => ({
@@ -117,7 +117,7 @@ const ATTEMPTS: Readonly<
 
   'adds the unseal keys of this cluster instead': async ({ keys }, payments) => ({
     args: ['--snapshot', await download(payments), '--keys', keys],
-    error: 'does not have the unseal keys of',
+    error: 'was not sealed with the keys of',
   }),
 
   'skips the safety snapshot': async (_, payments) => ({

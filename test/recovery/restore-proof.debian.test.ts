@@ -101,7 +101,7 @@ itConcurrent('fails if another host restores its own snapshot right afterwards',
 const NEXT = { value: '9999999999', round_id: '99991231T235959999Z' };
 
 for (const { engine, path, body, message } of [
-  { engine: 1, path: 'proof/canary', body: NEXT, message: /^cannot tell .* replaced by a newer one$/ },
+  { engine: 1, path: 'proof/canary', body: NEXT, message: /^cannot rule out .* replaced by a newer one$/ },
   { engine: 2, path: 'proof/data/canary', body: { data: NEXT }, message: /^$/ },
 ] as const)
   itConcurrent(`succeeds if a daemon writes the next canary to KV version ${engine}`, async () => {

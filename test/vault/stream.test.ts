@@ -171,7 +171,7 @@ describe('openSnapshot', () => {
     await client.describe(NEVER);
     expect(await failure(snapshot(client))).toMatchObject({
       code: 'refused',
-      message: expect.stringMatching(/is in front of two clusters: c-1 and c-2$/),
+      message: expect.stringMatching(/leads to two different clusters: c-1 and c-2$/),
     });
     expect(calls()).toEqual(['auth/approle/login -']);
   });

@@ -27,7 +27,7 @@ export async function run(work: Work): Promise<Result> {
     const [configured = '', ...others] = [addr].flat();
     if (others.length > 0)
       throw new SnapshotError('usage', 'addr: must be the URL of a single node', {
-        advice: 'add "addr" with the URL of the node on this host to recovery.json',
+        advice: 'add "addr" with the URL of the node on this host to recovery.yaml',
       });
     const peers = work.flags.peers?.split(',') ?? [];
     // In a list, it can be a service in front of all nodes.
@@ -64,7 +64,7 @@ async function bootstrap(job: Job): Promise<Result> {
   const found = flags.snapshot || flags.before ? undefined : await findCandidates(recovery, flags);
   // A new installation.
   if (found?.candidates.length === 0)
-    return nothingToDo('no snapshots here: initialize the server, unless another node has some');
+    return nothingToDo('no snapshots found: initialize the server, unless another node has snapshots');
   // While a cluster is down, its latest snapshot gets older. So an unattended bootstrap only stops if another node's disk or an
   // unreachable destination might have a newer one.
   const seesAll = recovery.destinations.every(
@@ -103,7 +103,7 @@ function nothingToDo(why: string): Result {
 async function explainInUse({ recovery, server }: Job, { cluster_id: id }: SealStatus): Promise<string> {
   const { address } = server;
   if (!id)
-    return `${address} is already initialized, but sealed: unseal it, and run this again to check whether it has the data of the snapshots`;
+    return `${address} is already initialized, but sealed: unseal it, and run this again to check whether it has the restored data`;
   // A working server must not fail because of a destination.
   const found = await findCandidates(recovery, {}).catch((error: unknown) => {
     toExpectedError(error, recovery.signal);

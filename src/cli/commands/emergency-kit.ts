@@ -26,7 +26,7 @@ export async function run(work: Work): Promise<Result> {
     const recovery = { ...given, unseal: { keys, kits: [] } };
     const make = async (snapshot: Snapshot) => {
       await confirmCluster(snapshot, given.loaded.name, work);
-      writeAuditLog(`makes an emergency kit from ${snapshot.name}`, work.host);
+      writeAuditLog(`creates an emergency kit from ${snapshot.name}`, work.host);
       recovery.print(`opening ${snapshot.name} with the KMS`);
       return await makeKit(recovery, snapshot);
     };
@@ -57,5 +57,5 @@ This file and ${threshold} of ${shares} recovery keys open every snapshot of "${
 without the KMS and without Vault's audit log. This cannot be revoked.
 Type the name of the cluster to continue: `;
   if ((await ask(question, 'run this in a terminal', work)) === cluster) return;
-  throw new SnapshotError('refused', `the name of the cluster is "${cluster}"`, { advice: 'run this again' });
+  throw new SnapshotError('refused', `you did not type "${cluster}"`, { advice: 'run this again' });
 }

@@ -162,7 +162,7 @@ const MEANINGS = {
   },
   check_failed: {
     exitCode: 1,
-    advice: 'check Vault itself, then take another snapshot',
+    advice: 'check whether this works in the live cluster, then take a new snapshot',
   },
 
   notify_failed: {

@@ -93,7 +93,7 @@ const MEANINGS = {
   },
   storage_no_space: {
     exitCode: 73,
-    advice: 'free space at the destination, or lower "retain" and run "vault-snapshotd prune"',
+    advice: 'free up space at the destination, or lower its own "retain" and run "vault-snapshotd prune"',
   },
   storage_failed: {
     exitCode: 74,
@@ -162,7 +162,7 @@ const MEANINGS = {
   },
   check_failed: {
     exitCode: 1,
-    advice: 'check Vault itself, then take another snapshot',
+    advice: 'check whether this works in the live cluster, then take a new snapshot',
   },
 
   notify_failed: {

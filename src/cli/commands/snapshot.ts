@@ -1,5 +1,7 @@
+import { resolve } from 'node:path';
 import type { RunOfCluster } from '../../daemon/daemon.ts';
 import { askDaemon, command } from '../ask-daemon.ts';
+import { findConfig } from '../clusters.ts';
 import { describeRun, snapshotOnce } from '../once.ts';
 import { mergeResults, type Result, withCluster } from '../result.ts';
 import type { Work } from '../work.ts';
@@ -7,7 +9,10 @@ import type { Work } from '../work.ts';
 /** Requests a snapshot from the daemon. Takes one itself if no daemon is running. */
 export async function run(work: Work): Promise<Result> {
   const { cluster = '', keep = 0 } = work.flags;
-  const request = command('snapshots', { cluster, keep_ms: String(keep) });
+  const path = findConfig(work.flags);
+  // Without --config, any daemon is the right one.
+  const config = path === findConfig({}) ? '' : resolve(path);
+  const request = command('snapshots', { cluster, keep_ms: String(keep), config });
   const runs = await askDaemon<readonly RunOfCluster[]>(request, work);
   if (!runs) return await snapshotOnce(work);
   return mergeResults(runs.map(([key, answer]) => withCluster(key, describeRun(answer))));

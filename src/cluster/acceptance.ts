@@ -9,7 +9,13 @@ import { SnapshotError, toExpectedError } from '../errors.ts';
 import { needsAcceptance } from '../snapshot/hold.ts';
 import { time } from '../snapshot/manifest-claims.ts';
 import type { StoredSnapshot } from '../snapshot/state.ts';
-import { describeFindings, type Findings, NO_FINDINGS, updateFindings } from '../storage/findings.ts';
+import {
+  describeFindings,
+  type Findings,
+  NO_FINDINGS,
+  updateFindings,
+  withMissing,
+} from '../storage/findings.ts';
 import { holdSnapshot } from '../storage/results.ts';
 import { besideCanary } from '../vault/canary.ts';
 import type { Cluster, Destination } from './cluster.ts';
@@ -56,8 +62,8 @@ export async function shareAcceptance(
 const SHARE_MS = MINUTE_MS;
 
 /**
- * The leader stores its findings. Other nodes only add missing snapshots, because the leader might never have seen these. If
- * that fails, only nodes that lack these facts are affected.
+ * The leader stores its findings. Other nodes only add missing snapshots, which the leader might never have seen. It drops
+ * them again if its own "retain" would not keep them. If storing fails, only nodes that lack these facts are affected.
  */
 export async function shareFindings(
   destination: Destination,
@@ -69,25 +75,16 @@ export async function shareFindings(
   // Retention could have deleted it during that listing, so another one has to confirm it.
   if (state.missing_since && state.missing_since === state.listed_at) return;
   const own = describeFindings(state);
+  const unshared = own.missing.filter(({ name }) => state.unshared?.includes(name));
   // Someone has accepted everything since the last listing.
   const isOutdated = ({ accepted_at }: Findings) =>
     destination.signatures !== undefined && (accepted_at ?? '') > (own.accepted_at ?? '');
   const change = (found: Findings) => {
-    if (!decidesAt(state, role)) return withUnshared(found, own, state);
+    if (!decidesAt(state, role)) return withMissing(found, unshared);
     return isOutdated(found) ? found : own;
   };
   if (isDeepStrictEqual({ ...change(listed), accepted_at: listed.accepted_at }, listed)) return;
   const limited = anySignal([signal, AbortSignal.timeout(SHARE_MS)]);
   // Rethrows aborts and bugs.
   await updateFindings(destination, change, limited).catch((error) => toExpectedError(error, signal));
-}
-
-/** The leader drops them again if its own "retain" would not keep them. */
-function withUnshared(found: Findings, own: Findings, { unshared = [] }: DestinationState): Findings {
-  const known = new Set(found.missing.map(({ name }) => name));
-  const added = own.missing.filter(
-    ({ name, taken_at }) =>
-      unshared.includes(name) && !known.has(name) && taken_at > (found.accepted_at ?? ''),
-  );
-  return { ...found, missing: [...added, ...found.missing] };
 }

@@ -23,7 +23,11 @@ export function parseRetention(written: unknown): RetentionPolicy | undefined {
   if (!rules.every(isValid)) return undefined;
   const policy: RetentionPolicy = { ...KEEP_ALL, ...Object.fromEntries(rules) };
   // If all were zero, everything would be kept, although the file asks for the opposite.
-  if (Object.values(policy).every((amount) => amount === 0))
+  if (keepsEverything(policy))
     throw new Error('would keep no snapshots: keep at least one, or write 0 to keep everything');
   return policy;
+}
+
+export function keepsEverything(policy: RetentionPolicy): boolean {
+  return Object.values(policy).every((value) => value === 0);
 }

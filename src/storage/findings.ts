@@ -77,3 +77,19 @@ export async function updateFindings(
   const key = recordKey(folder, FINDINGS_FILE);
   await storeSigned(folder, { key }, { destination: folder.storage.name, ...changed }, signal);
 }
+
+/** What was found before the last acceptance does not matter. The leader might not know about that acceptance. */
+export function withoutAccepted(findings: Findings, at: string, listed: readonly StoredSnapshot[]): Findings {
+  if ((findings.accepted_at ?? '') >= at) return findings;
+  const later = listed.filter(({ stored_at }) => stored_at > at).map(({ name }) => name);
+  const missing = findings.missing.filter(({ taken_at }) => taken_at > at);
+  return { ...NO_FINDINGS, missing, unexpected: findings.unexpected.filter((name) => later.includes(name)) };
+}
+
+/** Adds those that are neither listed nor accepted yet. */
+export function withMissing(findings: Findings, more: Findings['missing']): Findings {
+  const { missing, accepted_at } = findings;
+  const known = new Set(missing.map(({ name }) => name));
+  const added = more.filter(({ name, taken_at }) => !known.has(name) && taken_at > (accepted_at ?? ''));
+  return { ...findings, missing: [...added, ...missing] };
+}

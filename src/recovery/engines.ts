@@ -1,59 +1,132 @@
-// Brings back disabled secrets engines and auth methods. What must stay true: no client can use one before it has all its
-// data, except for KV and transit, where nothing is ever replaced. And no other data in Vault is changed.
+// Finds disabled secrets engines and auth methods in snapshots, and decides whether they can come back.
 
-import { type Fields, fieldOf, isRecord } from '../base/fields.ts';
-import { inParallel } from '../base/parallel.ts';
-import { ignoring, SnapshotError, toSnapshotError } from '../errors.ts';
-import type { Mount } from '../snapshot/mounts.ts';
+import { fieldOf } from '../base/fields.ts';
+import { shellWord } from '../base/shell-word.ts';
+import { timeOf } from '../base/units.ts';
+import { ignoring, SnapshotError } from '../errors.ts';
 import { SecretReader } from '../snapshot/secrets.ts';
+import { SNAPSHOT } from '../vault/errors.ts';
 import * as kv from '../vault/kv.ts';
 import { type ChoiceRules, readRecords } from './choose.ts';
 import {
-  compare,
+  type Caveat,
   type Difference,
   type LiveCluster,
   type RecoveryRequest,
   withNamespace,
 } from './compare.ts';
+import { tryEngines } from './engine-trial.ts';
 import { writeAuditLog } from './journal.ts';
-import { openAuthentic, type SnapshotSecrets } from './read-secrets.ts';
+import { openAuthentic } from './read-secrets.ts';
 import type { Recovery } from './recovery.ts';
 import { clusterConfirmation } from './search.ts';
+import { refreshStandbys } from './standbys.ts';
+import {
+  disableCommand,
+  type Engine,
+  INCOMPLETE,
+  locate,
+  writeContents,
+  writeRecords,
+} from './write-engine.ts';
 
 /** Vault's API can write everything that they contain. */
 const WITH_API = ['kv', 'generic', 'transit'];
-const READY_MS = 60_000;
-/** As the API names them, in the order of their numbers in the storage. */
-const TOKEN_TYPES = ['default', 'service', 'batch', 'default-service', 'default-batch'];
+const BUILT_IN = ['sys/', 'cubbyhole/', 'identity/', 'auth/token/'];
 
 /** Whether Vault has nothing at this path, so that it might be a disabled engine. */
 export async function isDisabled(live: LiveCluster, { path, to }: RecoveryRequest): Promise<boolean> {
   // With another target, the policies for the old path would not apply.
   if (!path.endsWith('/') || path !== to) return false;
-  const { name, table } = locate(path);
+  const refuse = (fact: string, advice: string) =>
+    new SnapshotError('refused', `${path}: ${fact}`, { advice });
+  if (BUILT_IN.includes(path))
+    throw refuse(
+      'is built in, so it cannot be disabled',
+      'to get its old data back, run "vault-snapshotd restore"',
+    );
+  const { name, folder, table } = locate(path);
   const mounts = await ignoring(kv.get(live, table), 'vault_denied');
-  const type = fieldOf(fieldOf(mounts, `${name}/`), 'type');
-  if (type !== undefined && !WITH_API.includes(String(type)))
-    throw new SnapshotError('refused', `${path}: exists in Vault`, {
-      advice: 'to get the old one back, first rename this one with "vault secrets move" or "vault auth move"',
-    });
-  const isNear = (mount: string) => `${name}/`.startsWith(mount) || mount.startsWith(`${name}/`);
-  return mounts !== undefined && !Object.keys(mounts).some(isNear);
+  if (mounts === undefined) return false;
+  const paths = Object.keys(mounts).map((mount) => `${folder}${mount}`);
+  const leftover = paths.find((one) => one.startsWith(`${folder}${name}${INCOMPLETE}`));
+  if (leftover)
+    throw refuse(
+      `${leftover} is from another recovery`,
+      `unless that is still running, run "${disableCommand(live, leftover)}", then run this again`,
+    );
+  const isWritable = WITH_API.includes(String(fieldOf(mounts[`${name}/`], 'type')));
+  const other = paths.find((one) => one.startsWith(path));
+  if (other && !isWritable)
+    throw refuse(
+      `is in use${other === path ? '' : ` by ${other}`}`,
+      `to get an older engine back, first run "vault ${folder ? 'auth' : 'secrets'} move ${other} NEW_PATH". That revokes its leases`,
+    );
+  return !paths.some((one) => path.startsWith(one));
 }
 
-/** Where the API has a secrets engine or an auth method. */
-function locate(path: string) {
-  const [, folder = '', name = ''] = /^(auth\/)?(.*)\/$/.exec(path) ?? [];
-  return { folder, name, table: folder ? 'sys/auth' : 'sys/mounts' };
+/** Finds the latest snapshot with each engine, and checks everything that needs no change to the cluster. */
+export async function findEngines(
+  recovery: Recovery,
+  live: LiveCluster,
+  paths: readonly string[],
+  selector: ChoiceRules,
+): Promise<readonly Difference[]> {
+  const found = new Map<string, Engine>();
+  for (const path of paths) {
+    const { table, name } = locate(path);
+    const own = { [withNamespace(live, `${table}/${name}`)]: ['update'] };
+    await requirePermissions(live, path, { [SNAPSHOT]: ['read', 'update'], ...own });
+    const engine = await findEngine(recovery, live, path, selector);
+    if (engine) found.set(path, engine);
+  }
+  const raw = [...found.values()].filter(({ mount }) => !WITH_API.includes(mount.type));
+  for (const engine of raw) await requireRawAccess(live, engine);
+  if (raw.length > 0) await tryEngines(recovery, live, raw);
+  return paths.map((path) => {
+    const engine = found.get(path);
+    if (engine === undefined) return { path, now: 'gone' };
+    const { snapshot } = engine;
+    const caveats = describeCaveats(engine);
+    const write = async () => {
+      if (!raw.includes(engine)) return await writeContents(live, engine);
+      const action = `writes ${withNamespace(live, path)} from ${snapshot.name} to ${live.server.address}`;
+      writeAuditLog(`${action} with sys/raw`, recovery.host);
+      const written = await writeRecords(live, engine);
+      caveats.push(...(await refreshStandbys(live, engine, written)));
+    };
+    return { path, now: 'missing', from: snapshot.takenAt, engineFrom: snapshot, caveats, write };
+  });
 }
 
-/** Finds the latest snapshot with this engine. */
-export async function findEngine(
+/** Finds out early what would otherwise fail halfway. `needed`: capabilities by path. */
+async function requirePermissions(
+  { ask }: LiveCluster,
+  engine: string,
+  needed: Readonly<Record<string, readonly string[]>>,
+): Promise<void> {
+  const body = { paths: Object.keys(needed) };
+  const granted = await ignoring(
+    ask({ method: 'POST', path: 'sys/capabilities-self', body }),
+    'vault_denied',
+  );
+  const lacking = Object.entries(needed).filter(([path, capabilities]) => {
+    const own = [fieldOf(granted, path)].flat();
+    return !own.includes('root') && !capabilities.every((one) => own.includes(one));
+  });
+  if (lacking.length === 0) return;
+  const list = lacking.map(([path, capabilities]) => `${capabilities.join(', ')} on ${path}`).join('; ');
+  throw new SnapshotError('vault_denied', `${engine}: is not enabled, and your token cannot recover it`, {
+    advice: `check the path, then use a root token. Yours needs: ${list}`,
+  });
+}
+
+async function findEngine(
   recovery: Recovery,
   live: LiveCluster,
   path: string,
   selector: ChoiceRules,
-): Promise<Difference> {
+): Promise<Engine | undefined> {
   const { unseal, host, print } = recovery;
   const engine = withNamespace(live, path);
   const start = (name: string) => {
@@ -61,101 +134,59 @@ export async function findEngine(
     return new SecretReader({ unseal, paths: [engine], engine });
   };
   const confirmCluster = clusterConfirmation(recovery, live);
-  const read = async (rules: ChoiceRules) => {
-    const { snapshot, reader } = await readRecords(recovery, rules, start);
+  let read = await readRecords(recovery, { ...selector, changesVault: true }, start);
+  for (;;) {
+    const { snapshot, reader } = read;
     await confirmCluster(snapshot, openAuthentic(snapshot, unseal.keys).readClusterId(snapshot.summary));
-    return { ...snapshot, reader, stored: reader.findEngine() };
-  };
-  let found = await read({ ...selector, changesVault: true });
-  while (found.stored === undefined) {
-    const { name, takenAt: before } = found;
-    print(`${name}: does not contain ${path}`);
-    const older = selector.snapshot ? undefined : await ignoring(read({ before }), 'not_found');
-    if (older === undefined) return { path, now: 'gone' };
-    found = older;
+    const mount = reader.findEngine();
+    if (mount) return { path, mount, snapshot, secrets: reader.found, records: reader.records };
+    print(`${snapshot.name}: does not contain ${path}`);
+    if (selector.snapshot) return undefined;
+    const older = await ignoring(readRecords(recovery, { before: snapshot.takenAt }, start), 'not_found');
+    if (older === undefined) return undefined;
+    read = older;
   }
-  const { name, takenAt, summary, reader, stored } = found;
-  const missing = { path, now: 'missing', from: takenAt } as const;
-  const secrets = { takenAt, secrets: reader.found };
-  if (WITH_API.includes(stored.type))
-    return { ...missing, write: () => writeContents(live, path, stored, secrets) };
-  if ((await kv.get({ ...live, namespace: undefined }, 'sys/raw/core?list=true')) === undefined)
-    throw new SnapshotError('refused', `${path}: needs sys/raw, which is disabled on the leader`, {
-      advice: 'set "raw_storage_endpoint = true" there for a moment: see docs/recover.md',
-    });
-  const write = async () => {
-    writeAuditLog(`writes ${engine} from ${name} to ${live.server.address} with sys/raw`, host);
-    await writeRecords(live, path, stored, reader);
-    if (summary.product === 'openbao' && summary.meta.servers.length > 1)
-      print(`restart the standbys of OpenBao, one by one: until then, they cannot find ${path}`);
-  };
-  return { ...missing, write };
 }
 
-/** Enables the engine with its former settings. */
-async function enable({ ask, namespace }: LiveCluster, path: string, { type, entry }: Mount): Promise<void> {
-  const { description, options, config, local, version } = entry as Fields;
-  const { name, table } = locate(path);
-  const settings = Object.entries(config ?? {}).map(([key, value]) => {
-    if (key === 'token_type') return [key, TOKEN_TYPES[Number(value)]];
-    // The server stores nanoseconds.
-    return [key, key.endsWith('_ttl') ? `${Number(value) / 1e9}s` : value];
+async function requireRawAccess(live: LiveCluster, { path }: Engine): Promise<void> {
+  await requirePermissions(live, path, {
+    'sys/raw/*': ['create', 'read', 'update', 'delete', 'list', 'sudo'],
+    [withNamespace(live, `${locate(path).table}/*`)]: ['update'],
+    [withNamespace(live, 'sys/plugins/reload/backend')]: ['update'],
+    [withNamespace(live, 'sys/remount')]: ['update', 'sudo'],
+    [withNamespace(live, 'sys/remount/status/*')]: ['read'],
   });
-  const body = {
-    ...{ type, description, local, options: options ?? {}, plugin_version: version || undefined },
-    config: Object.fromEntries(settings.filter(([, value]) => !isRecord(value))),
+  if (await kv.get({ ...live, namespace: undefined }, 'sys/raw/core?list=true')) return;
+  throw new SnapshotError('refused', `${path}: needs sys/raw, which is disabled on the leader`, {
+    advice: 'set "raw_storage_endpoint = true" there for a moment: see docs/recover.md',
+  });
+}
+
+/** What is different from the moment before it was disabled. */
+function describeCaveats({ path, mount: { type }, snapshot }: Engine): Caveat[] {
+  const since = `after ${timeOf(snapshot.takenAt)}`;
+  const later = [`changes ${since} are lost, and what was deleted is back`, 'repeat these changes'] as const;
+  const byType: Readonly<Record<string, readonly [message: string, fix: string]>> = {
+    kv: [
+      `only has the latest version of each secret, and nothing written ${since}`,
+      `set ${path}config again if it had one. "vault-snapshotd shell" shows older versions`,
+    ],
+    transit: [
+      `keys and key versions created ${since} are lost`,
+      'find the data that was encrypted with them: it cannot be decrypted',
+    ],
+    pki: [`certificates revoked ${since} are valid again`, `revoke them again with ${path}revoke`],
+    database: [
+      `passwords that Vault rotated ${since} are outdated`,
+      `run "vault write -f ${shellWord(`${path}rotate-role/NAME`)}" for each static role. Reset a rotated root password in the database`,
+    ],
   };
-  await ask({ method: 'POST', path: `${table}/${name}`, namespace, body });
-}
-
-/** Only writes what is missing, because clients can already use the engine. */
-async function writeContents(live: LiveCluster, path: string, stored: Mount, secrets: SnapshotSecrets) {
-  const { server } = live;
-  const folder = stored.type === 'transit' ? `${path}keys/` : path;
-  await enable(live, path, stored);
-  const advice = `run "vault-snapshotd recover ${folder}" to continue`;
-  const notReady = () => server.fault('vault_error', `${path} is not ready`, advice);
-  const isReady = async () => await kv.isFolder(await kv.findStore(live, folder), folder);
-  await server.until(() => ignoring(isReady(), 'vault_error'), READY_MS, notReady);
-  const missing = await compare({ path: folder, to: folder, isChosen: true }, secrets, live);
-  const attempt = async ({ now, write }: Difference) =>
-    now instanceof SnapshotError ? now : await write?.().then(() => undefined, toSnapshotError);
-  const error = (await inParallel(missing, attempt, server.signal)).find((one) => one !== undefined);
-  if (error) throw error.reworded({ message: `${path}: incomplete: ${error.message}`, advice });
-}
-
-/** Writes to an engine with another path, which gets the right one at the end. */
-async function writeRecords(live: LiveCluster, path: string, stored: Mount, { records }: SecretReader) {
-  const { ask, namespace, server } = live;
-  const to = path.slice(0, -1);
-  const from = `${to}-incomplete`;
-  const { name, folder, table } = locate(`${from}/`);
-  const post = { method: 'POST', limitMs: READY_MS } as const;
-  try {
-    await enable(live, `${from}/`, stored);
-    const uuid = fieldOf(fieldOf(await kv.get(live, table), `${name}/`), 'uuid');
-    const failed = () => server.fault('vault_error', `cannot finish ${from}`);
-    if (typeof uuid !== 'string' || !uuid) throw failed();
-    const place = `sys/raw/${stored.prefix.replace(/[^/]+\/$/, `${uuid}/`)}`;
-    const write = async ([key, value]: readonly [string, Buffer]) => {
-      const body = { value: value.toString('base64'), encoding: 'base64', compression_type: '' };
-      await ask({ ...post, path: kv.encode(`${place}${key}`), body });
-    };
-    // Unfinished operations, such as the rotation of a password, are outdated.
-    const current = [...records].filter(([key]) => !key.startsWith('wal/'));
-    await inParallel(current, write, server.signal);
-    // The engine might have cached that it is empty.
-    await ask({ ...post, path: 'sys/plugins/reload/backend', namespace, body: { mounts: [from] } });
-    const { data } = await ask({ ...post, path: 'sys/remount', namespace, body: { from, to } });
-    const readStatus = async () => {
-      const move = await kv.get(live, `sys/remount/status/${fieldOf(data, 'migration_id')}`);
-      const status = fieldOf(move?.migration_info, 'status');
-      return status === 'in-progress' ? undefined : status;
-    };
-    if ((await server.until(readStatus, READY_MS, failed)) !== 'success') throw failed();
-  } catch (thrown) {
-    const command = `vault ${folder ? 'auth' : 'secrets'} disable ${name}`;
-    const advice = `resolve the cause, run "${command}", then run this again`;
-    throw toSnapshotError(thrown).reworded({ advice });
-  }
+  const leases = path.startsWith('auth/')
+    ? [
+        'its tokens stay revoked, and its users get new entities without their groups',
+        'let clients log in again. Update aliases and templated policies with the accessor from "vault auth list"',
+      ]
+    : ['its leases stay revoked', 'let clients request new credentials'];
+  const all = [byType[type] ?? later, ...(WITH_API.includes(type) ? [] : [leases])];
+  return all.map(([message = '', fix = '']) => ({ subject: path, message, fix }));
 }

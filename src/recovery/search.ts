@@ -1,9 +1,11 @@
 // Searches all snapshots for secrets and policies, starting with the latest one.
 
+import { timeOf } from '../base/units.ts';
 import type { SnapshotError } from '../errors.ts';
 import { isAt, type SecretVersion } from '../snapshot/secrets.ts';
 import type { ChoiceRules, Snapshot } from './choose.ts';
 import {
+  type Caveat,
   compare,
   type Difference,
   type LiveCluster,
@@ -32,6 +34,11 @@ export async function searchSnapshots(
     const all = await Promise.all(some.map((one) => compare(one, secrets, live)));
     for (const one of all.flat())
       if (isLacking(one.path)) found.set(one.path, { ...one, from: secrets.takenAt });
+    for (const [at, { to }] of some.entries()) {
+      const first = to.endsWith('/') ? all[at]!.find(({ now }) => now === 'missing') : undefined;
+      const known = first && found.get(first.path);
+      if (known) found.set(known.path, { ...known, caveats: [describeOlder(to, secrets.takenAt)] });
+    }
     return { from: secrets.takenAt, lacking: some.filter((one, at) => needsOlder(one, all[at]!)) };
   };
   const { from, lacking } = await look(wanted, { ...selector, changesVault: true });
@@ -56,6 +63,12 @@ export async function searchSnapshots(
   const [unread] = errors;
   for (const [path, one] of found) if (unread && one.now === 'gone') found.set(path, { ...one, now: unread });
   return [...found.values()];
+}
+
+/** A folder can be deleted in several steps. But to search further would also bring back what was deleted on purpose. */
+function describeOlder(subject: string, takenAt: Date): Caveat {
+  const message = `does not include secrets that were deleted before ${timeOf(takenAt)}`;
+  return { subject, message, fix: `to look for these, add --before ${takenAt.toISOString()}` };
 }
 
 /** Whether an older snapshot might help: a secret has no value, or nothing is missing in a folder. */

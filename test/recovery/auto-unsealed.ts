@@ -18,7 +18,7 @@ export interface AutoUnsealed {
   remove(): Promise<void>;
 }
 
-export async function startAutoUnsealed(): Promise<AutoUnsealed> {
+export async function startAutoUnsealed(extraConfig = ''): Promise<AutoUnsealed> {
   const directory = await mkdtemp(join(tmpdir(), 'certificates-'));
   const authority = await Authority.create(directory);
   const names = ['DNS:localhost', 'IP:127.0.0.1'];
@@ -37,7 +37,7 @@ export async function startAutoUnsealed(): Promise<AutoUnsealed> {
 }`;
   const sealFile = join(directory, 'seal.hcl');
   await writeFile(sealFile, seal, { mode: 0o600 });
-  const source = await startEmptyVault({ nodeId: 'first', extraConfig: seal });
+  const source = await startEmptyVault({ nodeId: 'first', extraConfig: `${seal}\n${extraConfig}` });
   const { json } = await source.request('PUT', 'sys/init', { recovery_shares: 3, recovery_threshold: 2 });
   source.rootToken = json.root_token as string;
   await until('the source to serve', async () => (await source.request('GET', 'sys/health')).status === 200);

@@ -6,26 +6,37 @@ import { pass, startProxy } from '../fakes/proxy.ts';
 import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, TESTED_SERVER } from '../servers/binaries.ts';
 import { removeVault, startVault } from '../servers/vault.ts';
+import { createToken, rekey } from '../servers/vault-data.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
-import { makeScene, type Output, PROGRAM, type Scene } from './scene.ts';
+import { clusterNameOf, makeScene, type Output, PROGRAM, type Scene } from './scene.ts';
 
 type Data = Record<string, string>;
 
 const plaintext = Buffer.from('order 4711').toString('base64');
 const outcomes = ({ rows }: Output) => rows.map(({ path, in_vault, result }) => [path, in_vault, result]);
-const recover = (scene: Scene, ...args: readonly string[]) =>
-  scene.call(['recover', '--json', '--yes', '--config', scene.config, ...args]);
 
 describe('recover', () => {
   let node: VaultNode;
+  let confirmed: readonly string[];
 
   beforeAll(async () => {
     node = await startVault({ shares: 3, threshold: 2, extraConfig: 'raw_storage_endpoint = true' });
+    confirmed = ['--confirm', await clusterNameOf(node)];
   });
 
   afterAll(() => node && removeVault(node));
 
+  const argsOf = ({ config }: Scene, ...args: readonly string[]) => [
+    'recover',
+    '--json',
+    '--config',
+    config,
+    ...args,
+  ];
+  const recover = (scene: Scene, ...args: readonly string[]) =>
+    scene.call(argsOf(scene, ...confirmed, ...args));
+  const mounts = async () => Object.keys((await ask('GET', 'sys/mounts')).data).join();
   /** `path` can begin with a namespace. */
   const ask = async (method: string, path: string, body?: object) => {
     const { json, status, text } = await node.request(method, path, body, node.rootToken);
@@ -56,7 +67,11 @@ describe('recover', () => {
     const planned = await recover(scene, 'shop/', '--dry-run');
     expect(outcomes(planned), planned.stderr).toEqual([['shop/', 'missing', 'recoverable']]);
     expect((await ask('GET', 'sys/mounts/shop')).status).toBe(400);
+    // As for a restore, only the name of the cluster confirms it.
+    expect(await scene.call(argsOf(scene, 'shop/', '--yes'))).toMatchObject({ code: 5 });
+    expect(await scene.call(argsOf(scene, 'shop/'), {}, async () => 'y')).toMatchObject({ code: 5 });
     const done = await recover(scene, 'shop/', 'plain/', 'keys/');
+    expect(done.stderr).toContain(`current state saved: ${scene.destination}`);
     expect(outcomes(done), done.stderr).toEqual([
       ['shop/', 'missing', 'recovered'],
       ['plain/', 'missing', 'recovered'],
@@ -102,17 +117,52 @@ describe('recover', () => {
     expect((await ask('GET', 'ssh/config/ca')).data.public_key).toBe(ssh.public_key);
     expect((await ask('PUT', 'auth/roles/login', { ...role, secret_id: secret.secret_id })).status).toBe(200);
     expect((await ask('PUT', 'auth/people/login/ada', { password: 'of ada' })).status).toBe(200);
-    expect(Object.keys((await ask('GET', 'sys/mounts')).data).join()).not.toContain('incomplete');
+    expect(await mounts()).not.toContain('incomplete');
+    expect(done.problems[0]?.message).toMatch(/^certificates revoked after 20.*Z are valid again$/);
+    expect(done.summary?.[2]).toBe('to undo this, with all later writes: vault auth disable roles');
     expect(await scene.logged()).toMatch(
       /^ada writes pki\/ from raft_snapshot-\d+\.snap to .* with sys\/raw$/m,
     );
     expect(await recover(scene, 'pki/')).toMatchObject({
       code: 5,
-      problems: [{ message: 'pki/: exists in Vault; nothing was written to Vault' }],
+      problems: [
+        { message: 'pki/: is in use; nothing was written to Vault', fix: expect.stringContaining('move') },
+      ],
     });
   });
 
-  it('recovers an auth method in a namespace', async () => {
+  it('refuses damaged records, because the engine fails in an isolated server', async () => {
+    const scene = await makeScene(node);
+    await enable('sys/mounts/broken', 'ssh');
+    const { uuid } = (await ask('GET', 'sys/mounts/broken')).data;
+    await node.write(`sys/raw/logical/${uuid}/roles/dev`, { value: btoa('{"key_type":"ca"}') });
+    await scene.take();
+    await ask('DELETE', 'sys/mounts/broken');
+    const { code, problems } = await recover(scene, 'broken/');
+    expect([code, problems[0]?.message]).toEqual([
+      5,
+      expect.stringContaining('broken/roles/dev: status 500'),
+    ]);
+    expect(await mounts()).not.toContain('broken');
+  });
+
+  it.each([
+    ['identity/', 'is built in'],
+    ['auth/token/', 'is built in'],
+    ['gone/../sys/', 'write paths without'],
+    ['gone/', 'your token cannot recover it'],
+  ])('refuses %s before it reads a snapshot', async (path, message) => {
+    const scene = await makeScene(node);
+    const VAULT_TOKEN = await createToken(
+      node,
+      {},
+      'path "sys/mounts*" { capabilities = ["read", "update"] }',
+    );
+    const { problems } = await scene.call(argsOf(scene, path), { VAULT_TOKEN });
+    expect(problems[0]?.message).toContain(message);
+  });
+
+  it('recovers an auth method in a namespace, even if that was created again', async () => {
     // Only Vault Enterprise has namespaces.
     if (TESTED_SERVER !== OPENBAO) return;
     const scene = await makeScene(node);
@@ -120,7 +170,11 @@ describe('recover', () => {
     await enable('team/sys/auth/people', 'userpass');
     await node.write('team/auth/people/users/ada', { password: 'of ada' });
     await scene.take();
-    await ask('DELETE', 'team/sys/auth/people');
+    await until('no namespace', async () => {
+      await ask('DELETE', 'sys/namespaces/team');
+      return (await ask('GET', 'sys/namespaces/team')).status === 404;
+    });
+    await node.write('sys/namespaces/team');
     const done = await recover(scene, 'auth/people/', '--namespace', 'team');
     expect(outcomes(done), done.stderr).toEqual([['auth/people/', 'missing', 'recovered']]);
     expect((await ask('PUT', 'team/auth/people/login/ada', { password: 'of ada' })).status).toBe(200);
@@ -144,21 +198,33 @@ describe('recover', () => {
     await ask('DELETE', 'sys/mounts/totp');
     const [program, ...own] = PROGRAM;
     const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: scene.directory };
-    const args = [...own, 'recover', 'totp/', '--yes', '--config', scene.config];
+    const args = [...own, ...argsOf(scene, 'totp/', ...confirmed)];
     const child = spawn(program, args, { env: { ...env, VAULT_TOKEN: node.rootToken } });
     await held.promise;
     child.kill('SIGKILL');
     await once(child, 'close');
     isHeld = false;
-    const mounts = Object.keys((await ask('GET', 'sys/mounts')).data);
-    expect(mounts).toContain('totp-incomplete/');
-    expect(mounts).not.toContain('totp/');
+    expect(await mounts()).not.toContain('totp/');
 
     const again = await recover(scene, 'totp/');
-    expect(again.problems[0]?.fix).toContain('run "vault secrets disable totp-incomplete"');
-    await ask('DELETE', 'sys/mounts/totp-incomplete');
+    const [, leftover] =
+      /run "vault secrets disable (totp-incomplete-\w+)"/.exec(again.problems[0]!.fix) ?? [];
+    await ask('DELETE', `sys/mounts/${leftover}`);
     expect(outcomes(await recover(scene, 'totp/'))).toEqual([['totp/', 'missing', 'recovered']]);
     expect((await ask('GET', 'totp/code/zoe')).status).toBe(200);
+  });
+
+  it('recovers an engine from before a rekey and a rotation, with the old keys', async () => {
+    const scene = await makeScene(node);
+    await enable('sys/auth/former', 'userpass');
+    await node.write('auth/former/users/ada', { password: 'of ada' });
+    await scene.take();
+    await ask('DELETE', 'sys/auth/former');
+    await rekey(node);
+    await node.write('sys/rotate');
+    const done = await recover(scene, 'auth/former/');
+    expect(outcomes(done), done.stderr).toEqual([['auth/former/', 'missing', 'recovered']]);
+    expect((await ask('PUT', 'auth/former/login/ada', { password: 'of ada' })).status).toBe(200);
   });
 
   it('changes nothing if it needs sys/raw and the leader has disabled that', async () => {

@@ -5,11 +5,19 @@ import { onTestFinished } from '../fakes/test-end.ts';
 import { startAutoUnsealed } from './auto-unsealed.ts';
 import { clusterNameOf, makeScene, mountSecret, secretOf } from './scene.ts';
 
-it('recovers secrets of a cluster with auto-unseal, with the KMS or an emergency kit', async () => {
-  const { kms, source, keys, sealFile: seal_file, remove } = await startAutoUnsealed();
+it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or an emergency kit', async () => {
+  const {
+    kms,
+    source,
+    keys,
+    sealFile: seal_file,
+    remove,
+  } = await startAutoUnsealed('raw_storage_endpoint = true');
   onTestFinished(remove);
   await mountSecret(source);
   await source.write('app/secret', { value: 'first' });
+  await source.write('sys/mounts/ssh', { type: 'ssh' });
+  await source.write('ssh/roles/dev', { key_type: 'otp', default_user: 'ada' });
   const drill = { seal_file, server: undefined };
   const scene = await makeScene(Object.assign(source, { keys }), { drill });
   const call = (...args: readonly string[]) =>
@@ -36,6 +44,15 @@ it('recovers secrets of a cluster with auto-unseal, with the KMS or an emergency
   expect(withKms.stderr).toContain('opening the snapshot with its KMS');
   expect(await secretOf(source)).toBe('first');
 
+  const recoverEngine = async (...args: readonly string[]) => {
+    await source.request('DELETE', 'sys/mounts/ssh', undefined, source.rootToken);
+    const done = await call('recover', 'ssh/', '--confirm', typed, ...args);
+    expect(done, done.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
+    expect((await source.request('GET', 'ssh/roles/dev', undefined, source.rootToken)).status).toBe(200);
+  };
+  await recoverEngine();
+  await recoverEngine('--keys', kit);
+
   // The cluster still runs, but nothing else can be unsealed.
   await kms.kill();
   await lose();
@@ -46,7 +63,7 @@ it('recovers secrets of a cluster with auto-unseal, with the KMS or an emergency
   expect(recovered, recovered.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
   expect(await secretOf(source)).toBe('first');
   expect(await call('recover', 'app/secret', '--versions', ...withKit)).toMatchObject({
-    rows: [{ snapshots: 1 }],
+    rows: [{ snapshots: 3 }],
   });
   const verified = await scene.call(['verify', '--json', '--config', scene.config, ...withKit]);
   expect(verified.rows[1]).toMatchObject({ origin: 'not checked (auto-unseal)' });

@@ -1,0 +1,118 @@
+// Wrong records can make an engine hang, and with it the whole cluster. So an isolated server gets them first, with the
+// same steps. It starts empty: it needs no keys and no KMS, and has no other secrets that sys/raw could show.
+
+import { type Fields, fieldOf, text } from '../base/fields.ts';
+import { inParallel } from '../base/parallel.ts';
+import { Secret } from '../base/secret.ts';
+import { countOf } from '../base/units.ts';
+import { ignoring, type SnapshotError, toExpectedError } from '../errors.ts';
+import * as kv from '../vault/kv.ts';
+import type { LiveCluster } from './compare.ts';
+import type { Recovery } from './recovery.ts';
+import { isOlder, type RecoveryServer } from './server.ts';
+import { withEmptyServer } from './temporary.ts';
+import { type Engine, enable, locate, writeRecords } from './write-engine.ts';
+
+const LIMIT_MS = 60_000;
+/** A PKI engine can have a million certificates. */
+const MOST_ENTRIES = 100;
+/** The server has no network, so this is no sign of damage. */
+const NO_NETWORK = /\bdial (tcp|udp|unix)\b|network is unreachable|connection refused/i;
+
+/** Rejects unless each engine can be filled, used and disabled in an isolated server. */
+export async function tryEngines(recovery: Recovery, live: LiveCluster, engines: readonly Engine[]) {
+  const { product, server_version: wanted } = await live.server.describe();
+  let bytes = 0;
+  for (const { records } of engines) for (const record of records.values()) bytes += record.length;
+  const { servers } = engines[0]!.snapshot.summary.meta;
+  const needs = { product, bytes, servers, needsKms: false, extra: 'raw_storage_endpoint = true' };
+  const tryAll = async ({ server }: { readonly server: RecoveryServer }) => {
+    const trial = await initialize(server);
+    const { product: other, server_version: version } = await server.describe();
+    const fact = `runs ${other} ${version}, but the cluster runs ${product} ${wanted}`;
+    if (other !== product || isOlder(version, wanted))
+      throw server.fault('refused', fact, 'set "drill.server" to the binary of the cluster');
+    for (const engine of engines) recovery.print(`${engine.path}: ${await tryEngine(trial, live, engine)}`);
+  };
+  await withEmptyServer(recovery, needs, tryAll).catch((thrown: unknown) => {
+    const error = toExpectedError(thrown, recovery.signal);
+    throw error.reworded({ message: `the test in an isolated server failed: ${error.message}` });
+  });
+}
+
+/** Its key is never stored, so nobody can read what it leaves on the disk. */
+async function initialize(server: RecoveryServer): Promise<LiveCluster> {
+  const body = { secret_shares: 1, secret_threshold: 1 };
+  const keys = await server.call({ method: 'POST', path: 'sys/init', body, limitMs: LIMIT_MS });
+  const notReady = () => server.fault('failed', 'not ready after its initialization');
+  await server.until(() => server.unseal([new Secret(String(keys.keys_base64))]), LIMIT_MS, notReady);
+  await server.awaitActive(LIMIT_MS, notReady);
+  const token = new Secret(text(keys.root_token));
+  return { server, token, namespace: undefined, ask: (call) => server.call({ ...call, token }) };
+}
+
+/** Returns what was tested. */
+async function tryEngine(trial: LiveCluster, live: LiveCluster, engine: Engine): Promise<string> {
+  const { path, mount, records } = engine;
+  const { table, name } = locate(path);
+  const disable = () =>
+    trial.ask({ method: 'DELETE', path: kv.encode(`${table}/${name}`), limitMs: LIMIT_MS });
+  let advice = 'if it is an external plugin, add its "plugin_directory" to the file in "drill.seal_file"';
+  try {
+    await copyPlugin(trial, live, engine);
+    await enable(trial, path, mount);
+    // Some requests fail for what was never configured.
+    const whileEmpty = await readEverything(trial, path);
+    await disable();
+    advice = 'use an older snapshot with --before TIME, or copy what you need from "vault-snapshotd shell"';
+    await writeRecords(trial, engine);
+    const results = await readEverything(trial, path);
+    for (const [request, error] of results) if (error && !whileEmpty.get(request)) throw error;
+    await disable();
+    return `tested in an isolated server: wrote ${countOf(records.size, 'record')}, read the engine, and disabled it`;
+  } catch (thrown) {
+    const error = toExpectedError(thrown, trial.server.signal);
+    throw trial.server.fault('refused', `${path}: ${error.message}`, advice);
+  }
+}
+
+/** Registers an external plugin as it is in the cluster. */
+async function copyPlugin(trial: LiveCluster, { ask }: LiveCluster, { path, mount }: Engine): Promise<void> {
+  const entry = `sys/plugins/catalog/${locate(path).folder ? 'auth' : 'secret'}/${mount.type}`;
+  const version = encodeURIComponent(text(fieldOf(mount.entry, 'plugin_version')));
+  const reading = kv.get({ ask, namespace: undefined }, `${entry}?version=${version}`);
+  const body = await ignoring(reading, 'vault_denied');
+  if (body?.builtin !== false || (await kv.get(trial, `${entry}?version=${version}`))?.builtin === false)
+    return;
+  await trial.ask({ method: 'POST', path: entry, body, limitMs: LIMIT_MS });
+}
+
+/** Reads and lists every path that the engine documents, then reads the listed entries. Returns the failure of each. */
+async function readEverything({ ask, server }: LiveCluster, mount: string) {
+  const results = new Map<string, SnapshotError | undefined>();
+  const read = async (request: string): Promise<Fields | undefined> => {
+    try {
+      const path = `${kv.encode(mount)}${request}`;
+      return await ask({ path, limitMs: LIMIT_MS });
+    } catch (thrown) {
+      const error = toExpectedError(thrown, server.signal);
+      // Certificates and CRLs are not JSON. An engine that hangs has no status.
+      const isAnswer = (error.httpStatus ?? 500) < 500 || error.message.endsWith('instead of JSON');
+      if (!isAnswer && !NO_NETWORK.test(error.message)) results.set(request, error);
+      return undefined;
+    }
+  };
+  const { openapi } = await ask({ path: `${kv.encode(mount)}?help=1` });
+  const documented = Object.keys(Object(fieldOf(openapi, 'paths'))).filter((one) => !one.includes('{'));
+  for (const path of documented.map((one) => one.replace(/^\/|\/$/g, ''))) {
+    await read(path);
+    const keys = [fieldOf((await read(`${path}?list=true`))?.data, 'keys') ?? []]
+      .flat()
+      .slice(0, MOST_ENTRIES);
+    // For example, "issuers" lists what is in "issuer/".
+    const folders = new Set([path, path.replace(/s$/, '')]);
+    const entries = [...folders].flatMap((folder) => keys.map((key) => kv.encode(`${folder}/${key}`)));
+    await inParallel(entries, read, server.signal);
+  }
+  return results;
+}

@@ -1,0 +1,102 @@
+// Finds what `recover` can bring back, and writes it.
+
+import { inParallel } from '../base/parallel.ts';
+import { ignoring, SnapshotError, toExpectedError, toSnapshotError } from '../errors.ts';
+import type { ChoiceRules } from './choose.ts';
+import { checkLiveCluster, type Difference, type LiveCluster, type RecoveryRequest } from './compare.ts';
+import { findEngines, isDisabled } from './engines.ts';
+import { lockRecovery, type Recovery } from './recovery.ts';
+import { keepForWeek, type SafetyRequest, saveCurrentState } from './safety-snapshot.ts';
+import { searchSnapshots } from './search.ts';
+import { disableCommand } from './write-engine.ts';
+
+/** Throws unless this edition and the operator's token allow a recovery. */
+export async function requireAccess({ server, ask, namespace }: LiveCluster): Promise<void> {
+  const { server_version: version, product } = await server.describe();
+  if (version.includes('+ent'))
+    throw new SnapshotError('refused', 'cannot read snapshots from Vault Enterprise without a server', {
+      advice: 'run "vault-snapshotd shell" and copy the secrets from there',
+    });
+  if (namespace && product === 'vault')
+    throw new SnapshotError('usage', `namespace ${namespace}: this edition of Vault has no namespaces`, {
+      advice: 'leave out --namespace, and unset VAULT_NAMESPACE',
+    });
+  // A token from the root namespace works in other namespaces, but can only be looked up in its own.
+  for (const tried of new Set([namespace, undefined])) {
+    const lookup = ask({ path: 'auth/token/lookup-self', namespace: tried });
+    if (await ignoring(lookup, 'vault_denied')) return;
+  }
+  throw new SnapshotError('vault_denied', `${server.address}: your token is invalid`, {
+    advice: 'log in with "vault login", or set VAULT_TOKEN',
+  });
+}
+
+/** `deleted`: what Vault can undelete, which is faster than reading a snapshot. `search` finds all, if there is more. */
+export async function askCluster(live: LiveCluster, wanted: readonly RecoveryRequest[], rules: ChoiceRules) {
+  const isEngine = await Promise.all(wanted.map((one) => isDisabled(live, one)));
+  const engines = new Set(wanted.filter((_, at) => isEngine[at]).map(({ path }) => path));
+  const rest = wanted.filter((_, at) => !isEngine[at]);
+  const checked = await Promise.all(rest.map((one) => checkLiveCluster(one, live)));
+  const others = rest.filter((_, at) => !checked[at]);
+  const deleted = checked.flatMap((one) => one ?? []);
+  const search = async (recovery: Recovery): Promise<readonly Difference[]> => [
+    ...deleted,
+    ...(others.length > 0 ? await searchSnapshots(recovery, live, others, rules) : []),
+    ...(await findEngines(recovery, live, [...engines], rules)),
+  ];
+  return { deleted, search: deleted.length < wanted.length ? search : undefined };
+}
+
+/** Saves the current state first. The summary shows how to undo the recovery. */
+export async function writeWithEngines(
+  recovery: Recovery,
+  target: LiveCluster & SafetyRequest['target'],
+  planned: readonly Difference[],
+  askDaemon: SafetyRequest['askDaemon'],
+) {
+  const engines = planned.filter(({ engineFrom }) => engineFrom);
+  const sources = engines.map(({ engineFrom }) => engineFrom!);
+  const save = async () => {
+    // Otherwise the new snapshot could make retention delete the last one with the engine.
+    for (const { destination, name } of sources)
+      if (destination) await keepForWeek(destination, name, recovery.signal);
+    await saveCurrentState(recovery, { source: sources[0]!, target, reason: 'on request', askDaemon });
+  };
+  const release = await lockRecovery(recovery, target.server.address, target.cluster.cluster_id);
+  try {
+    await save().catch((thrown: unknown) => confirmUnsaved(recovery, thrown));
+    const results = await writeAll(planned);
+    const recovered = engines.filter(({ path }) => results.get(path) === 'recovered');
+    const undo = ({ path }: Difference) =>
+      `to undo this, with all later writes: ${disableCommand(target, path)}`;
+    return { results, summary: recovered.map(undo) };
+  } finally {
+    await release();
+  }
+}
+
+/** This host might only have a file, or credentials that can only read. */
+async function confirmUnsaved({ print, confirm, signal }: Recovery, thrown: unknown): Promise<void> {
+  const error = toExpectedError(thrown, signal);
+  const message = `cannot save the current state: ${error.message}`;
+  const byHand = 'save it with "vault operator raft snapshot save FILE"';
+  if (confirm) print(message);
+  if (await confirm?.(`To continue, ${byHand}. Have you saved it?`)) return;
+  const advice = `use a destination that you can write to. Or ${byHand}, and run this in a terminal without --yes`;
+  throw error.reworded({ message, advice });
+}
+
+/** Returns the result for each path. */
+export async function writeAll(
+  planned: readonly Difference[],
+): Promise<ReadonlyMap<string, string | SnapshotError>> {
+  const attempt = async ({ path, write }: Difference) => {
+    // If this is stopped during a write, Vault might still apply it.
+    const result = await write!().then(() => 'recovered', toSnapshotError);
+    return [path, result] as const;
+  };
+  // One engine after the other, as in the isolated server.
+  const concurrency = planned.some(({ engineFrom }) => engineFrom) ? 1 : undefined;
+  // After a stop, the remaining writes fail immediately, so each has a result.
+  return new Map(await inParallel(planned, attempt, new AbortController().signal, concurrency));
+}

@@ -1,0 +1,147 @@
+// Enables an engine again and fills it. What must stay true: it only gets its path when it has all its data, except for KV
+// and transit, where nothing is ever replaced. And no other data in Vault is changed, so no client's write can be lost.
+
+import { randomBytes } from 'node:crypto';
+import { type Fields, fieldOf, isRecord, text } from '../base/fields.ts';
+import { inParallel } from '../base/parallel.ts';
+import { shellWord } from '../base/shell-word.ts';
+import { ignoring, SnapshotError, toSnapshotError } from '../errors.ts';
+import type { Mount } from '../snapshot/mounts.ts';
+import * as kv from '../vault/kv.ts';
+import type { Snapshot } from './choose.ts';
+import { compare, type Difference, type LiveCluster, withNamespace } from './compare.ts';
+import type { SnapshotSecrets } from './read-secrets.ts';
+
+/** A secrets engine or an auth method, as it is in a snapshot. */
+export interface Engine extends Pick<SnapshotSecrets, 'secrets'> {
+  /** Without its namespace. */
+  readonly path: string;
+  readonly mount: Mount;
+  readonly snapshot: Snapshot;
+  /** Decrypted, by name. Empty for KV and transit, which have `secrets`. */
+  readonly records: ReadonlyMap<string, Buffer>;
+}
+
+/** Follows the path of an engine that is being filled. */
+export const INCOMPLETE = '-incomplete-';
+const READY_MS = 60_000;
+const POST = { method: 'POST', limitMs: READY_MS } as const;
+/** As the API names them, in the order of their numbers in the storage. */
+const TOKEN_TYPES = ['default', 'service', 'batch', 'default-service', 'default-batch'];
+
+/** Where the API has a secrets engine or an auth method. */
+export function locate(path: string) {
+  const [, folder = '', name = ''] = /^(auth\/)?(.*)\/$/.exec(path) ?? [];
+  return { folder, name, table: folder ? 'sys/auth' : 'sys/mounts' };
+}
+
+/** Users copy and paste this command. */
+export function disableCommand({ namespace }: LiveCluster, path: string): string {
+  const { folder, name } = locate(path);
+  const where = namespace ? `-namespace=${shellWord(namespace)} ` : '';
+  return `vault ${folder ? 'auth' : 'secrets'} disable ${where}${shellWord(name)}`;
+}
+
+/** Enables the engine with its former settings. */
+export async function enable({ ask, namespace }: LiveCluster, path: string, { type, entry }: Mount) {
+  const { description, options, config, local, plugin_version } = entry as Fields;
+  const { name, table } = locate(path);
+  const settings = Object.entries(config ?? {}).map(([key, value]) => {
+    if (key === 'token_type') return [key, TOKEN_TYPES[Number(value)]];
+    // The server stores nanoseconds.
+    return [key, key.endsWith('_ttl') ? `${Number(value) / 1e9}s` : value];
+  });
+  const body = {
+    ...{ type, description, local, options: options ?? {}, plugin_version },
+    config: Object.fromEntries(settings.filter(([, value]) => !isRecord(value))),
+  };
+  await ask({ ...POST, path: kv.encode(`${table}/${name}`), namespace, body });
+}
+
+/** Only writes what is missing, because clients can already use the engine. */
+export async function writeContents(live: LiveCluster, { path, mount, secrets, snapshot }: Engine) {
+  const { server } = live;
+  const folder = mount.type === 'transit' ? `${path}keys/` : path;
+  await enable(live, path, mount);
+  try {
+    const isReady = async () => await kv.isFolder(await kv.findStore(live, folder), folder);
+    const notReady = () => server.fault('vault_error', 'not ready');
+    await server.until(() => ignoring(isReady(), 'vault_error'), READY_MS, notReady);
+    const everything = { path: folder, to: folder, isChosen: true };
+    const missing = await compare(everything, { secrets, takenAt: snapshot.takenAt }, live);
+    const attempt = async ({ now, write }: Difference) =>
+      now instanceof SnapshotError ? now : await write?.().then(() => undefined, toSnapshotError);
+    const error = (await inParallel(missing, attempt, server.signal)).find((one) => one !== undefined);
+    if (error) throw error;
+  } catch (thrown) {
+    const error = toSnapshotError(thrown);
+    const advice = `resolve the cause, then run "vault-snapshotd recover ${folder}" to continue`;
+    throw error.reworded({ message: `${path}: incomplete: ${error.message}`, advice });
+  }
+}
+
+/** Writes to an engine with another path, which gets the right one at the end. Returns where the server stores it. */
+export async function writeRecords(live: LiveCluster, { path, mount, records }: Engine) {
+  const { ask, namespace, server } = live;
+  // With the same name, one recovery could rename the incomplete engine of another.
+  const temporary = `${path.slice(0, -1)}${INCOMPLETE}${randomBytes(3).toString('hex')}/`;
+  const readTerm = async () => {
+    const { is_self, active_time } = await server.call({ path: 'sys/leader' });
+    return `${is_self} ${active_time}`;
+  };
+  const term = await readTerm();
+  const root = await findStorage(live);
+  try {
+    await enable(live, temporary, mount);
+    const uuid = await readUuid(live, temporary);
+    if (!uuid) throw server.fault('vault_error', `does not list ${temporary}`);
+    const folder = `${root}${locate(path).folder || 'logical/'}${uuid}/`;
+    // Unfinished operations, such as the rotation of a password, are outdated.
+    const current = [...records].filter(([key]) => !key.startsWith('wal/'));
+    await inParallel(current, ([key, value]) => writeRecord(live, `${folder}${key}`, value), server.signal);
+    // The engine might have cached that it is empty.
+    await ask({ ...POST, path: 'sys/plugins/reload/backend', namespace, body: { mounts: [temporary] } });
+    // A new leader has started the engine with half of its records, and it might have changed them.
+    if ((await readTerm()) !== term) throw server.fault('vault_no_leader', 'the leader has changed');
+    await rename(live, temporary, path);
+    return { root, uuid };
+  } catch (thrown) {
+    const advice = `resolve the cause, run "${disableCommand(live, temporary)}", then run this again`;
+    throw toSnapshotError(thrown).reworded({ advice });
+  }
+}
+
+/** The path of the namespace in sys/raw. Not from the snapshot: it might have been deleted and created again. */
+async function findStorage(live: LiveCluster): Promise<string> {
+  const [, parent, name] = /^(?:(.*)\/)?([^/]+)\/$/.exec(withNamespace(live, '')) ?? [];
+  if (name === undefined) return 'sys/raw/';
+  const { data } = await live.ask({ path: `sys/namespaces/${name}`, namespace: parent });
+  return `sys/raw/namespaces/${fieldOf(data, 'uuid')}/`;
+}
+
+/** Empty if this node has no such engine. */
+export async function readUuid(access: kv.KvAccess, path: string): Promise<string> {
+  const { name, table } = locate(path);
+  return text(fieldOf(fieldOf(await kv.get(access, table), `${name}/`), 'uuid'));
+}
+
+/** Reads it back, because a server that does not know a parameter ignores it. */
+async function writeRecord({ ask, server }: LiveCluster, name: string, record: Buffer): Promise<void> {
+  const path = kv.encode(name);
+  const value = record.toString('base64');
+  await ask({ ...POST, path, body: { value, encoding: 'base64', compression_type: '' } });
+  const { data } = await ask({ path: `${path}?encoding=base64&compressed=false`, limitMs: READY_MS });
+  if (text(fieldOf(data, 'value')) !== value) throw server.fault('vault_error', `has changed ${name}`);
+}
+
+async function rename(live: LiveCluster, from: string, to: string): Promise<void> {
+  const { ask, namespace, server } = live;
+  const { data } = await ask({ ...POST, path: 'sys/remount', namespace, body: { from, to } });
+  const readStatus = async () => {
+    const move = await kv.get(live, `sys/remount/status/${fieldOf(data, 'migration_id')}`);
+    const status = fieldOf(move?.migration_info, 'status');
+    return status === 'in-progress' ? undefined : (status ?? 'unknown');
+  };
+  const failed = () => server.fault('vault_error', `did not confirm that it has renamed ${from}`);
+  if ((await server.until(readStatus, READY_MS, failed)) !== 'success') throw failed();
+}

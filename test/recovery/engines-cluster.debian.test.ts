@@ -1,0 +1,42 @@
+import { expect, it } from 'vitest';
+import { pass, startProxy } from '../fakes/proxy.ts';
+import { onTestFinished } from '../fakes/test-end.ts';
+import { startCluster } from '../servers/cluster.ts';
+import { clusterNameOf, makeScene } from './scene.ts';
+
+it('stops a recovery if the leader changes, and then gets the engine to all nodes at once', async () => {
+  const cluster = await startCluster(3, { extraConfig: 'raw_storage_endpoint = true', patience: 3 });
+  onTestFinished(() => cluster.remove());
+  const first = await cluster.leader();
+  const { rootToken } = cluster;
+  await first.write('sys/mounts/ssh', { type: 'ssh' });
+  await first.write('ssh/roles/dev', { key_type: 'otp', default_user: 'ada' });
+  const proxy = await startProxy(first.address, async (passage) => {
+    if (passage.path.endsWith('/reload/backend')) await cluster.stepDown();
+    await pass(passage);
+  });
+  onTestFinished(() => proxy.close());
+  const scene = await makeScene(first, { addr: proxy.address });
+  await scene.take();
+  await first.request('DELETE', 'sys/mounts/ssh', undefined, rootToken);
+  const args = [
+    'recover',
+    'ssh/',
+    '--json',
+    '--config',
+    scene.config,
+    '--confirm',
+    await clusterNameOf(first),
+  ];
+
+  const stopped = await scene.call(args);
+  expect(stopped.rows, stopped.stderr).toMatchObject([{ result: 'failed' }]);
+  const [, leftover] = /disable ([\w-]+)/.exec(stopped.problems[0]!.fix) ?? [];
+  await (await cluster.leader()).request('DELETE', `sys/mounts/${leftover}`, undefined, rootToken);
+
+  const done = await scene.call(args);
+  expect(done, done.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
+  expect(JSON.stringify(done.problems)).not.toContain('standby');
+  for (const node of cluster.nodes)
+    expect((await node.request('GET', 'ssh/roles/dev', undefined, rootToken)).status).toBe(200);
+});

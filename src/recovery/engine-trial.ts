@@ -5,7 +5,7 @@ import { type Fields, fieldOf, text } from '../base/fields.ts';
 import { inParallel } from '../base/parallel.ts';
 import { Secret } from '../base/secret.ts';
 import { countOf } from '../base/units.ts';
-import { ignoring, type SnapshotError, toExpectedError } from '../errors.ts';
+import { ignoring, SnapshotError, toExpectedError } from '../errors.ts';
 import * as kv from '../vault/kv.ts';
 import type { LiveCluster } from './compare.ts';
 import type { Recovery } from './recovery.ts';
@@ -16,6 +16,8 @@ import { type Engine, enable, locate, writeRecords } from './write-engine.ts';
 const LIMIT_MS = 60_000;
 /** A PKI engine can have a million certificates. */
 const MOST_ENTRIES = 100;
+/** Such as a certificate, or the list of all of them. */
+const NOT_JSON = /(instead of JSON|is too long)$/;
 /** The server has no network, so this is no sign of damage. */
 const NO_NETWORK = /\bdial (tcp|udp|unix)\b|network is unreachable|connection refused/i;
 
@@ -66,13 +68,13 @@ async function tryEngine(trial: LiveCluster, live: LiveCluster, engine: Engine):
     await disable();
     advice = 'use an older snapshot with --before TIME, or copy what you need from "vault-snapshotd shell"';
     await writeRecords(trial, engine);
-    const results = await readEverything(trial, path);
-    for (const [request, error] of results) if (error && !whileEmpty.get(request)) throw error;
+    for (const [request, error] of await readEverything(trial, path))
+      if (!whileEmpty.has(request)) throw error;
     await disable();
     return `tested in an isolated server: wrote ${countOf(records.size, 'record')}, read the engine, and disabled it`;
   } catch (thrown) {
     const error = toExpectedError(thrown, trial.server.signal);
-    throw trial.server.fault('refused', `${path}: ${error.message}`, advice);
+    throw new SnapshotError('refused', `${path}: ${error.message}`, { advice });
   }
 }
 
@@ -87,18 +89,17 @@ async function copyPlugin(trial: LiveCluster, { ask }: LiveCluster, { path, moun
   await trial.ask({ method: 'POST', path: entry, body, limitMs: LIMIT_MS });
 }
 
-/** Reads and lists every path that the engine documents, then reads the listed entries. Returns the failure of each. */
+/** Reads and lists every path that the engine documents, then reads the listed entries. Returns the failures. */
 async function readEverything({ ask, server }: LiveCluster, mount: string) {
-  const results = new Map<string, SnapshotError | undefined>();
+  const failures = new Map<string, SnapshotError>();
   const read = async (request: string): Promise<Fields | undefined> => {
     try {
-      const path = `${kv.encode(mount)}${request}`;
-      return await ask({ path, limitMs: LIMIT_MS });
+      return await ask({ path: `${kv.encode(mount)}${request}`, limitMs: LIMIT_MS });
     } catch (thrown) {
       const error = toExpectedError(thrown, server.signal);
-      // Certificates and CRLs are not JSON. An engine that hangs has no status.
-      const isAnswer = (error.httpStatus ?? 500) < 500 || error.message.endsWith('instead of JSON');
-      if (!isAnswer && !NO_NETWORK.test(error.message)) results.set(request, error);
+      // An engine that hangs has no status.
+      if (error.httpStatus === undefined && !NOT_JSON.test(error.message)) throw error;
+      if (Number(error.httpStatus) >= 500 && !NO_NETWORK.test(error.message)) failures.set(request, error);
       return undefined;
     }
   };
@@ -114,5 +115,5 @@ async function readEverything({ ask, server }: LiveCluster, mount: string) {
     const entries = [...folders].flatMap((folder) => keys.map((key) => kv.encode(`${folder}/${key}`)));
     await inParallel(entries, read, server.signal);
   }
-  return results;
+  return failures;
 }

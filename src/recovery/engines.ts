@@ -1,26 +1,18 @@
 // Finds disabled secrets engines and auth methods in snapshots, and decides whether they can come back.
 
 import { fieldOf } from '../base/fields.ts';
-import { shellWord } from '../base/shell-word.ts';
 import { timeOf } from '../base/units.ts';
 import { ignoring, SnapshotError } from '../errors.ts';
 import { SecretReader } from '../snapshot/secrets.ts';
 import { SNAPSHOT } from '../vault/errors.ts';
 import * as kv from '../vault/kv.ts';
 import { type ChoiceRules, readRecords } from './choose.ts';
-import {
-  type Caveat,
-  type Difference,
-  type LiveCluster,
-  type RecoveryRequest,
-  withNamespace,
-} from './compare.ts';
+import { type Difference, type LiveCluster, type RecoveryRequest, withNamespace } from './compare.ts';
 import { tryEngines } from './engine-trial.ts';
 import { writeAuditLog } from './journal.ts';
 import { openAuthentic } from './read-secrets.ts';
 import type { Recovery } from './recovery.ts';
 import { clusterConfirmation } from './search.ts';
-import { refreshStandbys } from './standbys.ts';
 import {
   disableCommand,
   type Engine,
@@ -92,8 +84,7 @@ export async function findEngines(
       if (!raw.includes(engine)) return await writeContents(live, engine);
       const action = `writes ${withNamespace(live, path)} from ${snapshot.name} to ${live.server.address}`;
       writeAuditLog(`${action} with sys/raw`, recovery.host);
-      const written = await writeRecords(live, engine);
-      caveats.push(...(await refreshStandbys(live, engine, written)));
+      caveats.push(...(await writeRecords(live, engine)));
     };
     return { path, now: 'missing', from: snapshot.takenAt, engineFrom: snapshot, caveats, write };
   });
@@ -163,7 +154,7 @@ async function requireRawAccess(live: LiveCluster, { path }: Engine): Promise<vo
 }
 
 /** What is different from the moment before it was disabled. */
-function describeCaveats({ path, mount: { type }, snapshot }: Engine): Caveat[] {
+function describeCaveats({ path, mount: { type }, snapshot }: Engine) {
   const since = `after ${timeOf(snapshot.takenAt)}`;
   const later = [`changes ${since} are lost, and what was deleted is back`, 'repeat these changes'] as const;
   const byType: Readonly<Record<string, readonly [message: string, fix: string]>> = {
@@ -178,7 +169,7 @@ function describeCaveats({ path, mount: { type }, snapshot }: Engine): Caveat[] 
     pki: [`certificates revoked ${since} are valid again`, `revoke them again with ${path}revoke`],
     database: [
       `passwords that Vault rotated ${since} are outdated`,
-      `run "vault write -f ${shellWord(`${path}rotate-role/NAME`)}" for each static role. Reset a rotated root password in the database`,
+      `run "vault write -f ${path}rotate-role/NAME" for each static role. Reset a rotated root password in the database`,
     ],
   };
   const leases = path.startsWith('auth/')

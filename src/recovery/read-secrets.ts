@@ -32,6 +32,12 @@ export async function readSecrets(recovery: Recovery, paths: readonly string[], 
   for (const path of reader.folders)
     if (!reader.found.has(path))
       throw new SnapshotError('usage', `${path}: is a folder`, { advice: `write ${path}/` });
+  for (const path of paths) {
+    const { type = 'kv' } = reader.findEngine(path) ?? {};
+    const advice = 'to get that back, first rename the new engine with "vault secrets move"';
+    if (type !== 'kv')
+      throw new SnapshotError('refused', `${path}: is in use, but was a ${type} engine`, { advice });
+  }
   const secrets = await withoutHidden(reader.found, paths, recovery);
   return { snapshot, takenAt: snapshot.takenAt, clusterId, secrets };
 }

@@ -2,12 +2,14 @@
 // and transit, where nothing is ever replaced. And no other data in Vault is changed, so no client's write can be lost.
 
 import { randomBytes } from 'node:crypto';
+import { poll } from '../base/clock.ts';
 import { type Fields, fieldOf, isRecord, text } from '../base/fields.ts';
 import { inParallel } from '../base/parallel.ts';
 import { shellWord } from '../base/shell-word.ts';
 import { ignoring, SnapshotError, toSnapshotError } from '../errors.ts';
 import type { Mount } from '../snapshot/mounts.ts';
 import * as kv from '../vault/kv.ts';
+import type { Ask } from '../vault/server.ts';
 import type { Snapshot } from './choose.ts';
 import { compare, type Difference, type LiveCluster, withNamespace } from './compare.ts';
 import type { SnapshotSecrets } from './read-secrets.ts';
@@ -25,6 +27,7 @@ export interface Engine extends Pick<SnapshotSecrets, 'secrets'> {
 /** Follows the path of an engine that is being filled. */
 export const INCOMPLETE = '-incomplete-';
 const READY_MS = 60_000;
+const REFRESH = { everyMs: 500, limitMs: 10_000 };
 const POST = { method: 'POST', limitMs: READY_MS } as const;
 /** As the API names them, in the order of their numbers in the storage. */
 const TOKEN_TYPES = ['default', 'service', 'batch', 'default-service', 'default-batch'];
@@ -80,8 +83,9 @@ export async function writeContents(live: LiveCluster, { path, mount, secrets, s
   }
 }
 
-/** Writes to an engine with another path, which gets the right one at the end. Returns where the server stores it. */
-export async function writeRecords(live: LiveCluster, { path, mount, records }: Engine) {
+/** Writes to an engine with another path, which gets the right one at the end. Returns caveats. */
+export async function writeRecords(live: LiveCluster, engine: Engine) {
+  const { path, mount, records } = engine;
   const { ask, namespace, server } = live;
   // With the same name, one recovery could rename the incomplete engine of another.
   const temporary = `${path.slice(0, -1)}${INCOMPLETE}${randomBytes(3).toString('hex')}/`;
@@ -104,7 +108,7 @@ export async function writeRecords(live: LiveCluster, { path, mount, records }: 
     // A new leader has started the engine with half of its records, and it might have changed them.
     if ((await readTerm()) !== term) throw server.fault('vault_no_leader', 'the leader has changed');
     await rename(live, temporary, path);
-    return { root, uuid };
+    return await refreshStandbys(live, engine, root, uuid);
   } catch (thrown) {
     const advice = `resolve the cause, run "${disableCommand(live, temporary)}", then run this again`;
     throw toSnapshotError(thrown).reworded({ advice });
@@ -120,7 +124,7 @@ async function findStorage(live: LiveCluster): Promise<string> {
 }
 
 /** Empty if this node has no such engine. */
-export async function readUuid(access: kv.KvAccess, path: string): Promise<string> {
+async function readUuid(access: kv.KvAccess, path: string): Promise<string> {
   const { name, table } = locate(path);
   return text(fieldOf(fieldOf(await kv.get(access, table), `${name}/`), 'uuid'));
 }
@@ -144,4 +148,46 @@ async function rename(live: LiveCluster, from: string, to: string): Promise<void
   };
   const failed = () => server.fault('vault_error', `did not confirm that it has renamed ${from}`);
   if ((await server.until(readStatus, READY_MS, failed)) !== 'success') throw failed();
+}
+
+/**
+ * OpenBao's standbys notice a new or a deleted mount, but not a new path. So they have to forget the engine, and then load
+ * it again. Vault's standbys forward all requests. Never rejects, because the engine is recovered.
+ */
+async function refreshStandbys(live: LiveCluster, { path, mount }: Engine, root: string, uuid: string) {
+  const { ask, namespace, server, token } = live;
+  const { folder, name, table } = locate(path);
+  const { local, description = '' } = mount.entry as Fields;
+  let unsure: readonly string[] = ['the standbys'];
+  const hasEngine = async (url: string) => {
+    const standby = server.server.peer(url);
+    const ask: Ask = (call) => standby.call({ ...call, token, limitMs: 2_000 }, server.signal);
+    const found = await readUuid({ ask, namespace }, path).catch(toSnapshotError);
+    standby.close();
+    return found === uuid;
+  };
+  const refresh = async () => {
+    if ((await server.describe()).product !== 'openbao') return true;
+    // The engine is not in this table, so nothing is deleted. But the standbys conclude that it is gone.
+    const otherTable = `core/${local ? '' : 'local-'}${folder ? 'auth' : 'mounts'}`;
+    await ask({ method: 'DELETE', path: `${root}${otherTable}/${uuid}` });
+    const load = async () => {
+      // Stores the same entry again. Repeated, because a standby can notice both changes in any order.
+      await ask({
+        method: 'POST',
+        path: kv.encode(`${table}/${name}/tune`),
+        namespace,
+        body: { description },
+      });
+      const { nodes } = await ask({ path: 'sys/ha-status' });
+      const urls = (nodes as Fields[]).flatMap((one) => (one.active_node ? [] : text(one.api_address)));
+      const areReady = await Promise.all(urls.map(hasEngine));
+      unsure = urls.filter((_, at) => !areReady[at]);
+      return unsure.length === 0 || undefined;
+    };
+    return await poll(load, REFRESH, server.signal);
+  };
+  if ((await refresh().catch(toSnapshotError)) === true) return [];
+  const message = `cannot confirm that it is available on ${unsure.join(', ')}`;
+  return [{ subject: path, message, fix: 'restart each standby that responds with 404 for this path' }];
 }

@@ -144,6 +144,8 @@ describe('recover', () => {
       expect.stringContaining('broken/roles/dev: status 500'),
     ]);
     expect(await mounts()).not.toContain('broken');
+    await enable('sys/mounts/broken', 'kv');
+    expect((await recover(scene, 'broken/')).problems[0]?.message).toContain('is in use, but was');
   });
 
   it.each([

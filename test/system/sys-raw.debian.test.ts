@@ -53,9 +53,10 @@ it.each([
   await writeFile(system.path('/etc/vault-snapshotd/recovery.yaml'), JSON.stringify(settings));
   await writeFile(system.path('/root/key'), key, { mode: 0o600 });
   await cp(second.system.path('/root/old.snap'), system.path('/root/old.snap'));
-  const output = await leader.must(`${recover} --snapshot /root/old.snap --yes 2>&1`);
+  const [, name] = /Cluster Name +(\S+)/.exec(await leader.must('vault status')) ?? [];
+  const output = await leader.must(`${recover} --snapshot /root/old.snap --confirm ${name} 2>&1`);
   expect(output).toMatch(/pki\/ +missing +recovered/);
-  for (const { must } of [...nodes.filter((one) => one !== leader), leader]) await must(disableRaw!.commands);
+  for (const { must } of [leader === first ? third : first, leader]) await must(disableRaw!.commands);
 
   await findLeader();
   for (const { must } of nodes) {

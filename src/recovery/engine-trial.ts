@@ -14,6 +14,7 @@ import { withEmptyServer } from './temporary.ts';
 import { type Engine, enable, locate, writeRecords } from './write-engine.ts';
 
 const LIMIT_MS = 60_000;
+const POST = { method: 'POST', limitMs: LIMIT_MS } as const;
 /** A PKI engine can have a million certificates. */
 const MOST_ENTRIES = 100;
 /** Such as a certificate, or the list of all of them. */
@@ -45,7 +46,7 @@ export async function tryEngines(recovery: Recovery, live: LiveCluster, engines:
 /** Its key is never stored, so nobody can read what it leaves on the disk. */
 async function initialize(server: RecoveryServer): Promise<LiveCluster> {
   const body = { secret_shares: 1, secret_threshold: 1 };
-  const keys = await server.call({ method: 'POST', path: 'sys/init', body, limitMs: LIMIT_MS });
+  const keys = await server.call({ ...POST, path: 'sys/init', body });
   const notReady = () => server.fault('failed', 'not ready after its initialization');
   await server.until(() => server.unseal([new Secret(String(keys.keys_base64))]), LIMIT_MS, notReady);
   await server.awaitActive(LIMIT_MS, notReady);
@@ -57,8 +58,7 @@ async function initialize(server: RecoveryServer): Promise<LiveCluster> {
 async function tryEngine(trial: LiveCluster, live: LiveCluster, engine: Engine): Promise<string> {
   const { path, mount, records } = engine;
   const { table, name } = locate(path);
-  const disable = () =>
-    trial.ask({ method: 'DELETE', path: kv.encode(`${table}/${name}`), limitMs: LIMIT_MS });
+  const disable = () => trial.ask({ ...POST, method: 'DELETE', path: kv.encode(`${table}/${name}`) });
   let advice = 'if it is an external plugin, add its "plugin_directory" to the file in "drill.seal_file"';
   try {
     await copyPlugin(trial, live, engine);
@@ -79,14 +79,12 @@ async function tryEngine(trial: LiveCluster, live: LiveCluster, engine: Engine):
 }
 
 /** Registers an external plugin as it is in the cluster. */
-async function copyPlugin(trial: LiveCluster, { ask }: LiveCluster, { path, mount }: Engine): Promise<void> {
+async function copyPlugin(trial: LiveCluster, live: LiveCluster, { path, mount }: Engine): Promise<void> {
   const entry = `sys/plugins/catalog/${locate(path).folder ? 'auth' : 'secret'}/${mount.type}`;
   const version = encodeURIComponent(text(fieldOf(mount.entry, 'plugin_version')));
-  const reading = kv.get({ ask, namespace: undefined }, `${entry}?version=${version}`);
-  const body = await ignoring(reading, 'vault_denied');
-  if (body?.builtin !== false || (await kv.get(trial, `${entry}?version=${version}`))?.builtin === false)
-    return;
-  await trial.ask({ method: 'POST', path: entry, body, limitMs: LIMIT_MS });
+  const find = ({ ask }: LiveCluster) => kv.get({ ask, namespace: undefined }, `${entry}?version=${version}`);
+  const [body, known] = await Promise.all([ignoring(find(live), 'vault_denied'), find(trial)]);
+  if (body?.builtin === false && known?.builtin !== false) await trial.ask({ ...POST, path: entry, body });
 }
 
 /** Reads and lists every path that the engine documents, then reads the listed entries. Returns the failures. */
@@ -107,9 +105,8 @@ async function readEverything({ ask, server }: LiveCluster, mount: string) {
   const documented = Object.keys(Object(fieldOf(openapi, 'paths'))).filter((one) => !one.includes('{'));
   for (const path of documented.map((one) => one.replace(/^\/|\/$/g, ''))) {
     await read(path);
-    const keys = [fieldOf((await read(`${path}?list=true`))?.data, 'keys') ?? []]
-      .flat()
-      .slice(0, MOST_ENTRIES);
+    const listed = fieldOf((await read(`${path}?list=true`))?.data, 'keys');
+    const keys = Array.isArray(listed) ? listed.slice(0, MOST_ENTRIES) : [];
     // For example, "issuers" lists what is in "issuer/".
     const folders = new Set([path, path.replace(/s$/, '')]);
     const entries = [...folders].flatMap((folder) => keys.map((key) => kv.encode(`${folder}/${key}`)));

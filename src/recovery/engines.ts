@@ -30,30 +30,23 @@ const BUILT_IN = ['sys/', 'cubbyhole/', 'identity/', 'auth/token/'];
 export async function isDisabled(live: LiveCluster, { path, to }: RecoveryRequest): Promise<boolean> {
   // With another target, the policies for the old path would not apply.
   if (!path.endsWith('/') || path !== to) return false;
-  const refuse = (fact: string, advice: string) =>
-    new SnapshotError('refused', `${path}: ${fact}`, { advice });
-  if (BUILT_IN.includes(path))
-    throw refuse(
-      'is built in, so it cannot be disabled',
-      'to get its old data back, run "vault-snapshotd restore"',
-    );
   const { name, folder, table } = locate(path);
   const mounts = await ignoring(kv.get(live, table), 'vault_denied');
   if (mounts === undefined) return false;
+  const refuse = (fact: string, advice: string) =>
+    new SnapshotError('refused', `${path}: ${fact}`, { advice });
+  if (BUILT_IN.includes(path)) throw refuse('is built in', 'to roll it back, run "vault-snapshotd restore"');
   const paths = Object.keys(mounts).map((mount) => `${folder}${mount}`);
   const leftover = paths.find((one) => one.startsWith(`${folder}${name}${INCOMPLETE}`));
-  if (leftover)
-    throw refuse(
-      `${leftover} is from another recovery`,
-      `unless that is still running, run "${disableCommand(live, leftover)}", then run this again`,
-    );
-  const isWritable = WITH_API.includes(String(fieldOf(mounts[`${name}/`], 'type')));
+  if (leftover) {
+    const advice = `unless that is still running, run "${disableCommand(live, leftover)}", then run this again`;
+    throw refuse(`${leftover} is from another recovery`, advice);
+  }
   const other = paths.find((one) => one.startsWith(path));
-  if (other && !isWritable)
-    throw refuse(
-      `is in use${other === path ? '' : ` by ${other}`}`,
-      `to get an older engine back, first run "vault ${folder ? 'auth' : 'secrets'} move ${other} NEW_PATH". That revokes its leases`,
-    );
+  if (other && !WITH_API.includes(String(fieldOf(mounts[`${name}/`], 'type')))) {
+    const move = `first run "vault ${folder ? 'auth' : 'secrets'} move ${other} NEW_PATH", which revokes its leases`;
+    throw refuse(other === path ? 'is in use' : `is in use by ${other}`, `to get an older one back, ${move}`);
+  }
   return !paths.some((one) => path.startsWith(one));
 }
 
@@ -66,9 +59,7 @@ export async function findEngines(
 ): Promise<readonly Difference[]> {
   const found = new Map<string, Engine>();
   for (const path of paths) {
-    const { table, name } = locate(path);
-    const own = { [withNamespace(live, `${table}/${name}`)]: ['update'] };
-    await requirePermissions(live, path, { [SNAPSHOT]: ['read', 'update'], ...own });
+    await requirePermissions(live, path, { [SNAPSHOT]: ['read', 'update'] });
     const engine = await findEngine(recovery, live, path, selector);
     if (engine) found.set(path, engine);
   }
@@ -97,10 +88,8 @@ async function requirePermissions(
   needed: Readonly<Record<string, readonly string[]>>,
 ): Promise<void> {
   const body = { paths: Object.keys(needed) };
-  const granted = await ignoring(
-    ask({ method: 'POST', path: 'sys/capabilities-self', body }),
-    'vault_denied',
-  );
+  const asking = ask({ method: 'POST', path: 'sys/capabilities-self', body });
+  const granted = await ignoring(asking, 'vault_denied');
   const lacking = Object.entries(needed).filter(([path, capabilities]) => {
     const own = [fieldOf(granted, path)].flat();
     return !own.includes('root') && !capabilities.every((one) => own.includes(one));
@@ -142,10 +131,7 @@ async function findEngine(
 async function requireRawAccess(live: LiveCluster, { path }: Engine): Promise<void> {
   await requirePermissions(live, path, {
     'sys/raw/*': ['create', 'read', 'update', 'delete', 'list', 'sudo'],
-    [withNamespace(live, `${locate(path).table}/*`)]: ['update'],
-    [withNamespace(live, 'sys/plugins/reload/backend')]: ['update'],
     [withNamespace(live, 'sys/remount')]: ['update', 'sudo'],
-    [withNamespace(live, 'sys/remount/status/*')]: ['read'],
   });
   if (await kv.get({ ...live, namespace: undefined }, 'sys/raw/core?list=true')) return;
   throw new SnapshotError('refused', `${path}: needs sys/raw, which is disabled on the leader`, {
@@ -156,28 +142,21 @@ async function requireRawAccess(live: LiveCluster, { path }: Engine): Promise<vo
 /** What is different from the moment before it was disabled. */
 function describeCaveats({ path, mount: { type }, snapshot }: Engine) {
   const since = `after ${timeOf(snapshot.takenAt)}`;
-  const later = [`changes ${since} are lost, and what was deleted is back`, 'repeat these changes'] as const;
-  const byType: Readonly<Record<string, readonly [message: string, fix: string]>> = {
-    kv: [
-      `only has the latest version of each secret, and nothing written ${since}`,
-      `set ${path}config again if it had one. "vault-snapshotd shell" shows older versions`,
-    ],
-    transit: [
-      `keys and key versions created ${since} are lost`,
-      'find the data that was encrypted with them: it cannot be decrypted',
-    ],
-    pki: [`certificates revoked ${since} are valid again`, `revoke them again with ${path}revoke`],
-    database: [
-      `passwords that Vault rotated ${since} are outdated`,
-      `run "vault write -f ${path}rotate-role/NAME" for each static role. Reset a rotated root password in the database`,
-    ],
-  };
-  const leases = path.startsWith('auth/')
-    ? [
-        'its tokens stay revoked, and its users get new entities without their groups',
-        'let clients log in again. Update aliases and templated policies with the accessor from "vault auth list"',
-      ]
-    : ['its leases stay revoked', 'let clients request new credentials'];
-  const all = [byType[type] ?? later, ...(WITH_API.includes(type) ? [] : [leases])];
-  return all.map(([message = '', fix = '']) => ({ subject: path, message, fix }));
+  const caveat = (message: string, fix: string) => ({ subject: path, message, fix });
+  if (type === 'kv') {
+    const fix = `set ${path}config again if it had one. "vault-snapshotd shell" shows older versions`;
+    return [caveat(`only has the latest version of each secret, and nothing written ${since}`, fix)];
+  }
+  if (type === 'transit')
+    return [caveat(`keys and key versions created ${since} are lost`, 'find the data that needs them')];
+  const later = caveat(`changes ${since} are lost, and what was deleted is back`, 'repeat these changes');
+  if (type === 'pki') return [later, caveat(`certificates revoked ${since} are valid again`, 'revoke them')];
+  if (path.startsWith('auth/')) {
+    const fix = 'let clients log in again. Use the new accessor in aliases and templated policies';
+    return [later, caveat('its tokens stay revoked, and users get new entities without their groups', fix)];
+  }
+  const leases = caveat('its leases stay revoked', 'let clients request new credentials');
+  const rotate = `run "vault write -f ${path}rotate-role/NAME" for each static role. Reset a root password by hand`;
+  const passwords = caveat(`passwords that Vault rotated ${since} are outdated`, rotate);
+  return type === 'database' ? [later, leases, passwords] : [later, leases];
 }

@@ -57,9 +57,11 @@ export async function writeWithEngines(
   const engines = planned.filter(({ engineFrom }) => engineFrom);
   const sources = engines.map(({ engineFrom }) => engineFrom!);
   const save = async () => {
-    // Otherwise the new snapshot could make retention delete the last one with the engine.
+    // Otherwise the new snapshot could make retention delete the last one with the engine. But an unsigned hold must
+    // not replace a signed one.
     for (const { destination, name } of sources)
-      if (destination) await keepForWeek(destination, name, recovery.signal);
+      if (destination && destination.staticName === undefined && destination.signatures?.canSign !== false)
+        await keepForWeek(destination, name, recovery.signal);
     await saveCurrentState(recovery, { source: sources[0]!, target, reason: 'on request', askDaemon });
   };
   const release = await lockRecovery(recovery, target.server.address, target.cluster.cluster_id);

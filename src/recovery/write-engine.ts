@@ -169,16 +169,12 @@ async function refreshStandbys(live: LiveCluster, { path, mount }: Engine, root:
   const refresh = async () => {
     if ((await server.describe()).product !== 'openbao') return true;
     // The engine is not in this table, so nothing is deleted. But the standbys conclude that it is gone.
-    const otherTable = `core/${local ? '' : 'local-'}${folder ? 'auth' : 'mounts'}`;
-    await ask({ method: 'DELETE', path: `${root}${otherTable}/${uuid}` });
+    const absent = `${root}core/${local ? '' : 'local-'}${folder ? 'auth' : 'mounts'}/${uuid}`;
+    if (await kv.get({ ask, namespace: undefined }, absent)) return false;
+    await ask({ method: 'DELETE', path: absent });
     const load = async () => {
       // Stores the same entry again. Repeated, because a standby can notice both changes in any order.
-      await ask({
-        method: 'POST',
-        path: kv.encode(`${table}/${name}/tune`),
-        namespace,
-        body: { description },
-      });
+      await ask({ ...POST, path: kv.encode(`${table}/${name}/tune`), namespace, body: { description } });
       const { nodes } = await ask({ path: 'sys/ha-status' });
       const urls = (nodes as Fields[]).flatMap((one) => (one.active_node ? [] : text(one.api_address)));
       const areReady = await Promise.all(urls.map(hasEngine));

@@ -1,5 +1,6 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { readdir } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { pass, startProxy } from '../fakes/proxy.ts';
@@ -59,7 +60,7 @@ describe('recover', () => {
     await node.write('plain/a', { number: 1 });
     await node.write('keys/keys/orders');
     const { data: encrypted } = await ask('PUT', 'keys/encrypt/orders', { plaintext });
-    await scene.take();
+    const source = await scene.take();
     for (const mount of ['shop', 'plain', 'keys']) await ask('DELETE', `sys/mounts/${mount}`);
     // The latest snapshot has none of them.
     await scene.take();
@@ -72,6 +73,7 @@ describe('recover', () => {
     expect(await scene.call(argsOf(scene, 'shop/'), {}, async () => 'y')).toMatchObject({ code: 5 });
     const done = await recover(scene, 'shop/', 'plain/', 'keys/');
     expect(done.stderr).toContain(`current state saved: ${scene.destination}`);
+    expect((await readdir(scene.destination)).join()).toContain(`${source}.hold`);
     expect(outcomes(done), done.stderr).toEqual([
       ['shop/', 'missing', 'recovered'],
       ['plain/', 'missing', 'recovered'],
@@ -118,7 +120,7 @@ describe('recover', () => {
     expect((await ask('PUT', 'auth/roles/login', { ...role, secret_id: secret.secret_id })).status).toBe(200);
     expect((await ask('PUT', 'auth/people/login/ada', { password: 'of ada' })).status).toBe(200);
     expect(await mounts()).not.toContain('incomplete');
-    expect(done.problems[0]?.message).toMatch(/^certificates revoked after 20.*Z are valid again$/);
+    expect(done.problems[1]?.message).toMatch(/^certificates revoked after 20.*Z are valid again$/);
     expect(done.summary?.[2]).toBe('to undo this, with all later writes: vault auth disable roles');
     expect(await scene.logged()).toMatch(
       /^ada writes pki\/ from raft_snapshot-\d+\.snap to .* with sys\/raw$/m,

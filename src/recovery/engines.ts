@@ -30,12 +30,12 @@ const BUILT_IN = ['sys/', 'cubbyhole/', 'identity/', 'auth/token/'];
 export async function isDisabled(live: LiveCluster, { path, to }: RecoveryRequest): Promise<boolean> {
   // With another target, the policies for the old path would not apply.
   if (!path.endsWith('/') || path !== to) return false;
-  const { name, folder, table } = locate(path);
-  const mounts = await ignoring(kv.get(live, table), 'vault_denied');
-  if (mounts === undefined) return false;
   const refuse = (fact: string, advice: string) =>
     new SnapshotError('refused', `${path}: ${fact}`, { advice });
   if (BUILT_IN.includes(path)) throw refuse('is built in', 'to roll it back, run "vault-snapshotd restore"');
+  const { name, folder, table } = locate(path);
+  const mounts = await ignoring(kv.get(live, table), 'vault_denied');
+  if (mounts === undefined) return false;
   const paths = Object.keys(mounts).map((mount) => `${folder}${mount}`);
   const leftover = paths.find((one) => one.startsWith(`${folder}${name}${INCOMPLETE}`));
   if (leftover) {

@@ -73,7 +73,7 @@ describe('recover', () => {
     expect(await scene.call(argsOf(scene, 'shop/'), {}, async () => 'y')).toMatchObject({ code: 5 });
     const done = await recover(scene, 'shop/', 'plain/', 'keys/');
     expect(done.stderr).toContain(`current state saved: ${scene.destination}`);
-    expect(await readdir(`${scene.destination}/manifests`)).toContain(`${source}.hold`);
+    expect(await readdir(`${scene.destination}/manifests`)).toContain(`${source}.hold.json`);
     expect(outcomes(done), done.stderr).toEqual([
       ['shop/', 'missing', 'recovered'],
       ['plain/', 'missing', 'recovered'],

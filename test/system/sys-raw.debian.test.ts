@@ -48,6 +48,8 @@ it.each([
     tls: { ca_cert: '/etc/vault.d/ca.pem' },
     local_storage: { path: '/srv' },
     recovery: { shares: [{ file: '/root/key' }] },
+    // On these hosts, OpenBao has this name, too.
+    drill: { server: '/usr/bin/vault' },
   };
   await mkdir(system.path('/etc/vault-snapshotd'));
   await writeFile(system.path('/etc/vault-snapshotd/recovery.yaml'), JSON.stringify(settings));

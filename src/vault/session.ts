@@ -6,7 +6,7 @@ import type { Log } from '../base/log.ts';
 import { delayAfter } from '../base/retry.ts';
 import type { Secret } from '../base/secret.ts';
 import { HOUR_MS } from '../base/units.ts';
-import { authMethodOf, type LoginSettings } from '../configuration/login.ts';
+import { authMethodOf, type LoginSettings, rulesOf } from '../configuration/login.ts';
 import { errorFields, hasCode, ignoring, SnapshotError, toSnapshotError } from '../errors.ts';
 import { authenticate, type LoginDeps, readCredentials, type TokenInfo } from './login.ts';
 import type { Ask, Server } from './server.ts';
@@ -16,8 +16,6 @@ const CHECK_MS = 60_000;
 /** Avoids a flood of requests if the TTL is very short. */
 const SOON_MS = 1_000;
 const CLOSE_MS = 5_000;
-/** Vault locks out users of these auth methods after five failed logins in 15 minutes. */
-const HAS_LOCKOUT = ['approle', 'userpass', 'ldap'];
 /** These errors are resolved as soon as the token works. */
 const OUTAGES = ['vault_sealed', 'vault_unreachable', 'vault_no_leader'] as const;
 
@@ -117,10 +115,8 @@ export class Session {
     this.#stop.abort();
     const limit = AbortSignal.timeout(CLOSE_MS);
     // Wait for a login in progress. Otherwise its token would never be revoked.
-    await Promise.allSettled([
-      this.#maintenance,
-      this.#pendingLogin && unlessAborted(this.#pendingLogin, limit),
-    ]);
+    const login = this.#pendingLogin && unlessAborted(this.#pendingLogin, limit);
+    await Promise.allSettled([this.#maintenance, login]);
     const active = this.#active;
     this.#active = undefined;
     if (active) await this.#revoke(active, limit);
@@ -187,17 +183,15 @@ export class Session {
       const token = await authenticate(server, request, signal);
       this.#backoff = undefined;
       this.#active = { ...token, expiresAtMs: clock.monotonicMs() + token.remainingMs };
-      log.debug(
-        { event: 'vault_login', method: authMethodOf(settings), life_ms: token.ttlMs },
-        'logged in to Vault',
-      );
+      const fields = { event: 'vault_login', method: authMethodOf(settings), life_ms: token.ttlMs };
+      log.debug(fields, 'logged in to Vault');
       this.#report(undefined);
       this.keepAlive();
       return this.#active;
     } catch (error) {
       const attempts = (backoff?.attempts ?? 0) + 1;
       const untilMs = clock.monotonicMs() + (attempts === 1 ? 1 : 5) * 60_000;
-      if (hasCode(error, 'vault_login_failed') && HAS_LOCKOUT.includes(authMethodOf(settings)))
+      if (hasCode(error, 'vault_login_failed') && rulesOf(settings).hasLockout)
         this.#backoff = { error, credentials, attempts, untilMs };
       throw error;
     }
@@ -277,11 +271,8 @@ export class Session {
     const before = this.#problem;
     this.#problem = error && { error, sinceMs: before?.sinceMs ?? clock.monotonicMs() };
     if (error?.code === before?.error.code) return;
-    if (error)
-      log.warn(
-        { event: 'vault_token_failed', ...errorFields(error) },
-        'cannot renew the Vault token or log in, retrying',
-      );
+    const message = 'cannot renew the Vault token or log in, retrying';
+    if (error) log.warn({ event: 'vault_token_failed', ...errorFields(error) }, message);
     else log.info({ event: 'vault_token_recovered' }, 'the Vault token is valid again');
   }
 }

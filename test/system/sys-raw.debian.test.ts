@@ -48,14 +48,17 @@ it.each([
     tls: { ca_cert: '/etc/vault.d/ca.pem' },
     local_storage: { path: '/srv' },
     recovery: { shares: [{ file: '/root/key' }] },
+    // On these hosts, OpenBao has this name, too.
+    drill: { server: '/usr/bin/vault' },
   };
   await mkdir(system.path('/etc/vault-snapshotd'));
   await writeFile(system.path('/etc/vault-snapshotd/recovery.yaml'), JSON.stringify(settings));
   await writeFile(system.path('/root/key'), key, { mode: 0o600 });
   await cp(second.system.path('/root/old.snap'), system.path('/root/old.snap'));
-  const output = await leader.must(`${recover} --snapshot /root/old.snap --yes 2>&1`);
+  const [, name] = /Cluster Name +(\S+)/.exec(await leader.must('vault status')) ?? [];
+  const output = await leader.must(`${recover} --snapshot /root/old.snap --confirm ${name} 2>&1`);
   expect(output).toMatch(/pki\/ +missing +recovered/);
-  for (const { must } of [...nodes.filter((one) => one !== leader), leader]) await must(disableRaw!.commands);
+  for (const { must } of [leader === first ? third : first, leader]) await must(disableRaw!.commands);
 
   await findLeader();
   for (const { must } of nodes) {

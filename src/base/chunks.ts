@@ -31,7 +31,7 @@ export class StreamHash {
   }
 }
 
-/** Stops after the first chunk that exceeds the limit, so then the result is longer than that. */
+/** Stops after the first chunk that exceeds the limit, so a longer result shows that the stream is too long. */
 export async function readUpTo(limitBytes: number, stream: AsyncIterable<Uint8Array>): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let bytes = 0;

@@ -18,7 +18,7 @@ const GROUP_CAN_WRITE = 0o020;
 const ALL_CAN_WRITE = 0o002;
 const IS_STICKY = 0o1000;
 
-/** The user besides root who decides what is at this path: the owner of the file, of a directory above it, or of a link to one. */
+/** A user besides root who can change this path, a directory above it, or a link's target. `nobody` stands for a group or all users. */
 export async function ownerOf(given: string): Promise<User | undefined> {
   const path = resolve(given);
   const above = path === '/' ? undefined : await ownerOf(dirname(path));
@@ -27,7 +27,7 @@ export async function ownerOf(given: string): Promise<User | undefined> {
   // In a directory such as /tmp, other users can add files, but not replace ours.
   const { uid = 0, gid = 0, mode = 0 } = entry ?? (await ignoreMissing(stat(dirname(path)))) ?? {};
   if (entry && mode & IS_STICKY && uid === 0) return undefined;
-  // A file can have root's group, although its owner is not a member.
+  // Never return root's group: a file can have it, although its owner is not a member.
   if (uid !== 0) return { uid, gid: gid || NOBODY };
   if (entry?.isSymbolicLink()) return await ownerOf(resolve(dirname(path), await readlink(path)));
   if (mode & ALL_CAN_WRITE) return { uid: NOBODY, gid: NOBODY };
@@ -53,18 +53,18 @@ export async function readRegularFile(path: string, limitBytes = READ_LIMIT_BYTE
   return await file.readFile();
 }
 
-/** The kernel checks whether that user can read the file. */
+/** Reads the file in a process of that user, so the kernel checks the permissions. */
 export async function readAs({ uid, gid }: User, path: string): Promise<Buffer> {
   await stat(path);
   const signal = AbortSignal.timeout(READ_LIMIT_MS);
   const child = spawn('/usr/bin/head', ['-c', `${READ_LIMIT_BYTES}`, '--', resolve(path)], {
     uid,
     gid,
-    // Through /proc/self/cwd, that user could reach a directory below /root.
+    // Otherwise, /proc/self/cwd could lead that user to a directory below /root.
     cwd: '/',
     env: {},
     stdio: ['ignore', 'pipe', 'ignore'],
-    // Without our terminal. Through it, that user could read what root types, and type commands.
+    // With our terminal, that user could read what root types, and type commands.
     detached: true,
     signal,
     killSignal: 'SIGKILL',

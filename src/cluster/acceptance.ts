@@ -22,7 +22,7 @@ import type { Cluster, Destination } from './cluster.ts';
 import type { ClusterState, DestinationState, Time } from './cluster-state.ts';
 import { decidesAt } from './record.ts';
 
-/** Undefined if this node cannot know about it. Empty if there is none. */
+/** The time of the last acceptance on any node. Empty if there was none, undefined if acceptances cannot be shared. */
 export async function findAcceptance(
   { vault, canary }: Cluster,
   { signatures, storage }: Destination,
@@ -50,7 +50,7 @@ export async function shareAcceptance(
   const { signatures, storage } = destination;
   if (signatures?.canSign) await updateFindings(destination, () => ({ ...NO_FINDINGS, accepted_at }), signal);
   else if (!signatures && vault && canary) {
-    // It has the time of the last acceptance for each destination.
+    // This secret has the time of the last acceptance for each destination.
     const place = besideCanary(canary, 'accepted');
     const others = await vault.readCanary(place, signal);
     await vault.writeCanary(place, { ...others, [storage.name]: accepted_at }, signal);
@@ -62,8 +62,8 @@ export async function shareAcceptance(
 const SHARE_MS = MINUTE_MS;
 
 /**
- * The leader stores its findings. Other nodes only add missing snapshots, which the leader might never have seen. It drops
- * them again if its own "retain" would not keep them. If storing fails, only nodes that lack these facts are affected.
+ * The leader stores its findings. Other nodes only add missing snapshots, which the leader might never have seen. The leader
+ * drops those that its own "retain" would not keep. Failures are ignored: this node still reports its own findings.
  */
 export async function shareFindings(
   destination: Destination,
@@ -72,7 +72,7 @@ export async function shareFindings(
   listed: Findings,
   signal: AbortSignal,
 ): Promise<void> {
-  // Retention could have deleted it during that listing, so another one has to confirm it.
+  // Retention might have deleted the snapshots during the last listing, so a second listing has to confirm the loss.
   if (state.missing_since && state.missing_since === state.listed_at) return;
   const own = describeFindings(state);
   const unshared = own.missing.filter(({ name }) => state.unshared?.includes(name));

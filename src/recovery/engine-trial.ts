@@ -1,5 +1,5 @@
-// Wrong records can make an engine hang, and with it the whole cluster. So an isolated server gets them first, with the
-// same steps. It starts empty: it needs no keys and no KMS, and has no other secrets that sys/raw could show.
+// Invalid records can make an engine hang, and the whole cluster with it. So the recovery is rehearsed in an isolated
+// server. That server starts empty: it needs no keys and no KMS, and has no other secrets that sys/raw could reveal.
 
 import { type Fields, fieldOf, text } from '../base/fields.ts';
 import { inParallel } from '../base/parallel.ts';
@@ -17,9 +17,9 @@ const LIMIT_MS = 60_000;
 const POST = { method: 'POST', limitMs: LIMIT_MS } as const;
 /** A PKI engine can have a million certificates. */
 const MOST_ENTRIES = 100;
-/** Such as a certificate, or the list of all of them. */
+/** The engine responded, but not with JSON that we can read: a certificate, for example, or a very long list. */
 const NOT_JSON = /(instead of JSON|is too long)$/;
-/** The server has no network, so this is no sign of damage. */
+/** The server has no network, so these errors are not a sign of damage. */
 const NO_NETWORK = /\bdial (tcp|udp|unix)\b|network is unreachable|connection refused/i;
 
 /** Rejects unless each engine can be filled, used and disabled in an isolated server. */
@@ -34,7 +34,7 @@ export async function tryEngines(recovery: Recovery, live: LiveCluster, engines:
     const { product: other, server_version: version } = await server.describe();
     const fact = `runs ${other} ${version}, but the cluster runs ${product} ${wanted}`;
     if (other !== product || isOlder(version, wanted))
-      throw server.fault('refused', fact, 'set "drill.server" to the binary of the cluster');
+      throw server.fault('refused', fact, 'set "drill.server" to the binary that the cluster runs');
     for (const engine of engines) recovery.print(`${engine.path}: ${await tryEngine(trial, live, engine)}`);
   };
   await withEmptyServer(recovery, needs, tryAll).catch((thrown: unknown) => {
@@ -43,18 +43,18 @@ export async function tryEngines(recovery: Recovery, live: LiveCluster, engines:
   });
 }
 
-/** Its key is never stored, so nobody can read what it leaves on the disk. */
+/** The unseal key is never stored, so any data that the server leaves on disk is unreadable. */
 async function initialize(server: RecoveryServer): Promise<LiveCluster> {
   const body = { secret_shares: 1, secret_threshold: 1 };
   const keys = await server.call({ ...POST, path: 'sys/init', body });
-  const notReady = () => server.fault('failed', 'not ready after its initialization');
+  const notReady = () => server.fault('failed', 'not ready after initialization');
   await server.until(() => server.unseal([new Secret(String(keys.keys_base64))]), LIMIT_MS, notReady);
   await server.awaitActive(LIMIT_MS, notReady);
   const token = new Secret(text(keys.root_token));
   return { server, token, namespace: undefined, ask: (call) => server.call({ ...call, token }) };
 }
 
-/** Returns what was tested. */
+/** Returns a summary for the operator. */
 async function tryEngine(trial: LiveCluster, live: LiveCluster, engine: Engine): Promise<string> {
   const { path, mount, records } = engine;
   const { table, name } = locate(path);
@@ -63,13 +63,13 @@ async function tryEngine(trial: LiveCluster, live: LiveCluster, engine: Engine):
   try {
     await copyPlugin(trial, live, engine);
     await enable(trial, path, mount);
-    // Some requests fail for what was never configured.
-    const whileEmpty = await readEverything(trial, path);
+    // Some requests fail until something is configured. These failures are not a sign of damage.
+    const failsWhileEmpty = await readEverything(trial, path);
     await disable();
     advice = 'use an older snapshot with --before TIME, or copy what you need from "vault-snapshotd shell"';
     await writeRecords(trial, engine);
     for (const [request, error] of await readEverything(trial, path))
-      if (!whileEmpty.has(request)) throw error;
+      if (!failsWhileEmpty.has(request)) throw error;
     await disable();
     return `tested in an isolated server: wrote ${countOf(records.size, 'record')}, read the engine, and disabled it`;
   } catch (thrown) {
@@ -78,7 +78,7 @@ async function tryEngine(trial: LiveCluster, live: LiveCluster, engine: Engine):
   }
 }
 
-/** Registers an external plugin as it is in the cluster. */
+/** Registers an external plugin in the isolated server, with the cluster's catalog entry. */
 async function copyPlugin(trial: LiveCluster, live: LiveCluster, { path, mount }: Engine): Promise<void> {
   const entry = `sys/plugins/catalog/${locate(path).folder ? 'auth' : 'secret'}/${mount.type}`;
   const version = encodeURIComponent(text(fieldOf(mount.entry, 'plugin_version')));
@@ -95,7 +95,7 @@ async function readEverything({ ask, server }: LiveCluster, mount: string) {
       return await ask({ path: `${kv.encode(mount)}${request}`, limitMs: LIMIT_MS });
     } catch (thrown) {
       const error = toExpectedError(thrown, server.signal);
-      // An engine that hangs has no status.
+      // Without an HTTP status, the engine hangs.
       if (error.httpStatus === undefined && !NOT_JSON.test(error.message)) throw error;
       if (Number(error.httpStatus) >= 500 && !NO_NETWORK.test(error.message)) failures.set(request, error);
       return undefined;

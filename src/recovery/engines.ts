@@ -22,13 +22,13 @@ import {
   writeRecords,
 } from './write-engine.ts';
 
-/** Vault's API can write everything that they contain. */
+/** These types of engines need no sys/raw: their own API can write everything that they contain. */
 const WITH_API = ['kv', 'generic', 'transit'];
 const BUILT_IN = ['sys/', 'cubbyhole/', 'identity/', 'auth/token/'];
 
-/** Whether Vault has nothing at this path, so that it might be a disabled engine. */
+/** Whether nothing is mounted at this path, so it might be a disabled engine. Throws if another mount is in the way. */
 export async function isDisabled(live: LiveCluster, { path, to }: RecoveryRequest): Promise<boolean> {
-  // With another target, the policies for the old path would not apply.
+  // An engine only comes back at its old path, because policies refer to that path.
   if (!path.endsWith('/') || path !== to) return false;
   const refuse = (fact: string, advice: string) =>
     new SnapshotError('refused', `${path}: ${fact}`, { advice });
@@ -39,18 +39,18 @@ export async function isDisabled(live: LiveCluster, { path, to }: RecoveryReques
   const paths = Object.keys(mounts).map((mount) => `${folder}${mount}`);
   const leftover = paths.find((one) => one.startsWith(`${folder}${name}${INCOMPLETE}`));
   if (leftover) {
-    const advice = `unless that is still running, run "${disableCommand(live, leftover)}", then run this again`;
+    const advice = `unless that recovery is still running, run "${disableCommand(live, leftover)}", then run this again`;
     throw refuse(`${leftover} is from another recovery`, advice);
   }
   const other = paths.find((one) => one.startsWith(path));
   if (other && !WITH_API.includes(String(fieldOf(mounts[`${name}/`], 'type')))) {
     const move = `first run "vault ${folder ? 'auth' : 'secrets'} move ${other} NEW_PATH", which revokes its leases`;
-    throw refuse(other === path ? 'is in use' : `is in use by ${other}`, `to get an older one back, ${move}`);
+    throw refuse(other === path ? 'is in use' : `is in use by ${other}`, `to recover the former engine, ${move}`);
   }
   return !paths.some((one) => path.startsWith(one));
 }
 
-/** Finds the latest snapshot with each engine, and checks everything that needs no change to the cluster. */
+/** Finds the latest snapshot with each engine, and runs all checks that are possible without changing the cluster. */
 export async function findEngines(
   recovery: Recovery,
   live: LiveCluster,
@@ -81,7 +81,7 @@ export async function findEngines(
   });
 }
 
-/** Finds out early what would otherwise fail halfway. `needed`: capabilities by path. */
+/** Otherwise, a missing permission would stop the recovery halfway. `needed`: capabilities by path. */
 async function requirePermissions(
   { ask }: LiveCluster,
   engine: string,
@@ -97,7 +97,7 @@ async function requirePermissions(
   if (lacking.length === 0) return;
   const list = lacking.map(([path, capabilities]) => `${capabilities.join(', ')} on ${path}`).join('; ');
   throw new SnapshotError('vault_denied', `${engine}: is not enabled, and your token cannot recover it`, {
-    advice: `check the path, then use a root token. Yours needs: ${list}`,
+    advice: `check the path, then use a root token, or allow yours: ${list}`,
   });
 }
 
@@ -139,17 +139,17 @@ async function requireRawAccess(live: LiveCluster, { path }: Engine): Promise<vo
   });
 }
 
-/** What is different from the moment before it was disabled. */
+/** How the recovered engine differs from the one that was disabled. */
 function describeCaveats({ path, mount: { type }, snapshot }: Engine) {
   const since = `after ${timeOf(snapshot.takenAt)}`;
   const caveat = (message: string, fix: string) => ({ subject: path, message, fix });
   if (type === 'kv') {
-    const fix = `set ${path}config again if it had one. "vault-snapshotd shell" shows older versions`;
+    const fix = `redo any settings in ${path}config. "vault-snapshotd shell" shows older versions`;
     return [caveat(`only has the latest version of each secret, and nothing written ${since}`, fix)];
   }
   if (type === 'transit')
     return [caveat(`keys and key versions created ${since} are lost`, 'find the data that needs them')];
-  const later = caveat(`changes ${since} are lost, and what was deleted is back`, 'repeat these changes');
+  const later = caveat(`changes ${since} are lost, and deleted entries are back`, 'repeat these changes');
   if (type === 'pki') return [later, caveat(`certificates revoked ${since} are valid again`, 'revoke them')];
   if (path.startsWith('auth/')) {
     const fix = 'let clients log in again. Use the new accessor in aliases and templated policies';

@@ -12,7 +12,7 @@ export const SERVER_ADDRESS = '127.0.0.2';
 const API = { host: SERVER_ADDRESS, port: 8200 };
 const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin';
 
-/** Programs and libraries, which plugins can need, CA certificates and devices. Read-only: an audit log changes the mode of its file. */
+/** Programs and libraries for plugins, CA certificates and devices. Read-only, or an audit log at /dev/null would change its mode. */
 const MOUNTED = [
   ...['/usr', '/bin', '/sbin', '/lib', '/lib64', '/etc/alternatives', '/etc/ld.so.cache'],
   ...['/etc/ssl/certs', '/etc/pki/tls/certs', '/etc/pki/ca-trust'],

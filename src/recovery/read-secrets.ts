@@ -34,7 +34,7 @@ export async function readSecrets(recovery: Recovery, paths: readonly string[], 
       throw new SnapshotError('usage', `${path}: is a folder`, { advice: `write ${path}/` });
   for (const path of paths) {
     const { type = 'kv' } = reader.findEngine(path) ?? {};
-    const advice = 'to get that back, first rename the new engine with "vault secrets move"';
+    const advice = 'to recover it, first rename the new engine with "vault secrets move"';
     if (type !== 'kv')
       throw new SnapshotError('refused', `${path}: is in use, but was a ${type} engine`, { advice });
   }

@@ -31,7 +31,7 @@ export async function requireAccess({ server, ask, namespace }: LiveCluster): Pr
   });
 }
 
-/** `deleted`: what Vault can undelete, which is faster than reading a snapshot. `search` finds all, if there is more. */
+/** `deleted`: the secrets that Vault can undelete. `search` adds the rest from snapshots, and is undefined if there is none. */
 export async function askCluster(live: LiveCluster, wanted: readonly RecoveryRequest[], rules: ChoiceRules) {
   const isEngine = await Promise.all(wanted.map((one) => isDisabled(live, one)));
   const engines = new Set(wanted.filter((_, at) => isEngine[at]).map(({ path }) => path));
@@ -57,8 +57,8 @@ export async function writeWithEngines(
   const engines = planned.filter(({ engineFrom }) => engineFrom);
   const sources = engines.map(({ engineFrom }) => engineFrom!);
   const save = async () => {
-    // Otherwise the new snapshot could make retention delete the last one with the engine. But an unsigned hold must
-    // not replace a signed one.
+    // Hold each source, or the new snapshot could make retention delete the last one with the engine. Skipped if this
+    // host cannot sign, because an unsigned hold must not replace a signed one.
     for (const { destination, name } of sources)
       if (destination && destination.staticName === undefined && destination.signatures?.canSign !== false)
         await keepForWeek(destination, name, recovery.signal);
@@ -70,14 +70,14 @@ export async function writeWithEngines(
     const results = await writeAll(planned);
     const recovered = engines.filter(({ path }) => results.get(path) === 'recovered');
     const undo = ({ path }: Difference) =>
-      `to undo this, with all later writes: ${disableCommand(target, path)}`;
+      `to undo this, and lose later writes to the engine: ${disableCommand(target, path)}`;
     return { results, summary: recovered.map(undo) };
   } finally {
     await release();
   }
 }
 
-/** This host might only have a file, or credentials that can only read. */
+/** Saving can fail for a good reason: this host might only have a snapshot file, or read-only credentials. */
 async function confirmUnsaved({ print, confirm, signal }: Recovery, thrown: unknown): Promise<void> {
   const error = toExpectedError(thrown, signal);
   const message = `cannot save the current state: ${error.message}`;

@@ -65,7 +65,7 @@ export async function searchSnapshots(
   return [...found.values()];
 }
 
-/** A folder can be deleted in several steps. But to search further would also bring back what was deleted on purpose. */
+/** A folder can be deleted in several steps. But searching further would also recover secrets that were deleted on purpose. */
 function describeOlder(subject: string, takenAt: Date): Caveat {
   const message = `does not include secrets that were deleted before ${timeOf(takenAt)}`;
   return { subject, message, fix: `to look for these, add --before ${takenAt.toISOString()}` };

@@ -1,5 +1,5 @@
-// Enables an engine again and fills it. What must stay true: it only gets its path when it has all its data, except for KV
-// and transit, where nothing is ever replaced. And no other data in Vault is changed, so no client's write can be lost.
+// Enables an engine again and fills it, without losing any client's write. KV and transit are filled at their own path, but
+// nothing there is replaced. Other engines only get their path when they have all their data. Nothing else in Vault changes.
 
 import { randomBytes } from 'node:crypto';
 import { poll } from '../base/clock.ts';
@@ -24,15 +24,15 @@ export interface Engine extends Pick<SnapshotSecrets, 'secrets'> {
   readonly records: ReadonlyMap<string, Buffer>;
 }
 
-/** Follows the path of an engine that is being filled. */
+/** Marks the temporary path of an engine that is being filled, as in `pki-incomplete-3fa9c1/`. */
 export const INCOMPLETE = '-incomplete-';
 const READY_MS = 60_000;
 const REFRESH = { everyMs: 500, limitMs: 10_000 };
 const POST = { method: 'POST', limitMs: READY_MS } as const;
-/** As the API names them, in the order of their numbers in the storage. */
+/** Vault stores a token type as its index in this list, but the API expects the name. */
 const TOKEN_TYPES = ['default', 'service', 'batch', 'default-service', 'default-batch'];
 
-/** Where the API has a secrets engine or an auth method. */
+/** Splits the path of a secrets engine or an auth method. `table`: the API path that lists and enables it. */
 export function locate(path: string) {
   const [, folder = '', name = ''] = /^(auth\/)?(.*)\/$/.exec(path) ?? [];
   return { folder, name, table: folder ? 'sys/auth' : 'sys/mounts' };
@@ -83,11 +83,11 @@ export async function writeContents(live: LiveCluster, { path, mount, secrets, s
   }
 }
 
-/** Writes to an engine with another path, which gets the right one at the end. Returns caveats. */
+/** Fills a new engine at a temporary path with sys/raw, then renames it. Returns caveats. */
 export async function writeRecords(live: LiveCluster, engine: Engine) {
   const { path, mount, records } = engine;
   const { ask, namespace, server } = live;
-  // With the same name, one recovery could rename the incomplete engine of another.
+  // Without the random part, one recovery could rename the incomplete engine of another.
   const temporary = `${path.slice(0, -1)}${INCOMPLETE}${randomBytes(3).toString('hex')}/`;
   const readTerm = async () => {
     const { is_self, active_time } = await server.call({ path: 'sys/leader' });
@@ -105,7 +105,7 @@ export async function writeRecords(live: LiveCluster, engine: Engine) {
     await inParallel(current, ([key, value]) => writeRecord(live, `${folder}${key}`, value), server.signal);
     // The engine might have cached that it is empty.
     await ask({ ...POST, path: 'sys/plugins/reload/backend', namespace, body: { mounts: [temporary] } });
-    // A new leader has started the engine with half of its records, and it might have changed them.
+    // A new leader would have started the engine with only some of its records, and the engine might have changed them.
     if ((await readTerm()) !== term) throw server.fault('vault_no_leader', 'the leader has changed');
     await rename(live, temporary, path);
     return await refreshStandbys(live, engine, root, uuid);
@@ -115,7 +115,7 @@ export async function writeRecords(live: LiveCluster, engine: Engine) {
   }
 }
 
-/** The path of the namespace in sys/raw. Not from the snapshot: it might have been deleted and created again. */
+/** The path of the namespace in sys/raw. Asks the cluster, because the namespace might have been deleted and created again. */
 async function findStorage(live: LiveCluster): Promise<string> {
   const [, parent, name] = /^(?:(.*)\/)?([^/]+)\/$/.exec(withNamespace(live, '')) ?? [];
   if (name === undefined) return 'sys/raw/';
@@ -129,13 +129,13 @@ async function readUuid(access: kv.KvAccess, path: string): Promise<string> {
   return text(fieldOf(fieldOf(await kv.get(access, table), `${name}/`), 'uuid'));
 }
 
-/** Reads it back, because a server that does not know a parameter ignores it. */
+/** Reads the record back, because servers silently ignore parameters that they do not support. */
 async function writeRecord({ ask, server }: LiveCluster, name: string, record: Buffer): Promise<void> {
   const path = kv.encode(name);
   const value = record.toString('base64');
   await ask({ ...POST, path, body: { value, encoding: 'base64', compression_type: '' } });
   const { data } = await ask({ path: `${path}?encoding=base64&compressed=false`, limitMs: READY_MS });
-  if (text(fieldOf(data, 'value')) !== value) throw server.fault('vault_error', `has changed ${name}`);
+  if (text(fieldOf(data, 'value')) !== value) throw server.fault('vault_error', `altered ${name}`);
 }
 
 async function rename(live: LiveCluster, from: string, to: string): Promise<void> {
@@ -146,13 +146,13 @@ async function rename(live: LiveCluster, from: string, to: string): Promise<void
     const status = fieldOf(move?.migration_info, 'status');
     return status === 'in-progress' ? undefined : (status ?? 'unknown');
   };
-  const failed = () => server.fault('vault_error', `did not confirm that it has renamed ${from}`);
+  const failed = () => server.fault('vault_error', `did not confirm that it renamed ${from}`);
   if ((await server.until(readStatus, READY_MS, failed)) !== 'success') throw failed();
 }
 
 /**
- * OpenBao's standbys notice a new or a deleted mount, but not a new path. So they have to forget the engine, and then load
- * it again. Vault's standbys forward all requests. Never rejects, because the engine is recovered.
+ * OpenBao's standbys notice a new or a deleted mount, but not a renamed one. So they have to forget the engine and load it
+ * again. Vault's standbys forward all requests. Failures only result in a caveat, because the engine is already recovered.
  */
 async function refreshStandbys(live: LiveCluster, { path, mount }: Engine, root: string, uuid: string) {
   const { ask, namespace, server, token } = live;
@@ -173,7 +173,7 @@ async function refreshStandbys(live: LiveCluster, { path, mount }: Engine, root:
     if (await kv.get({ ask, namespace: undefined }, absent)) return false;
     await ask({ method: 'DELETE', path: absent });
     const load = async () => {
-      // Stores the same entry again. Repeated, because a standby can notice both changes in any order.
+      // Rewrites the engine's entry unchanged. Repeated, because a standby might process the deletion after this write.
       await ask({ ...POST, path: kv.encode(`${table}/${name}/tune`), namespace, body: { description } });
       const { nodes } = await ask({ path: 'sys/ha-status' });
       const urls = (nodes as Fields[]).flatMap((one) => (one.active_node ? [] : text(one.api_address)));

@@ -1,4 +1,4 @@
-// What is missing or unexpected at a destination. The leader stores it there, and every node takes it over. So no alert
+// What is missing or unexpected at a destination. The nodes store these findings there, and all of them read the file. So no alert
 // ends with a lost state directory, and all nodes know what was accepted.
 
 import { isDeepStrictEqual } from 'node:util';
@@ -86,7 +86,7 @@ export function withoutAccepted(findings: Findings, at: string, listed: readonly
   return { ...NO_FINDINGS, missing, unexpected: findings.unexpected.filter((name) => later.includes(name)) };
 }
 
-/** Adds those that are neither listed nor accepted yet. */
+/** Adds missing snapshots, unless the findings already have them or they were accepted. */
 export function withMissing(findings: Findings, more: Findings['missing']): Findings {
   const { missing, accepted_at } = findings;
   const known = new Set(missing.map(({ name }) => name));

@@ -132,7 +132,7 @@ export class Session {
     return isOutdated ? await this.#replace(active, signal) : active;
   }
 
-  /** A new token has the role's current policies. But each login can use up a secret_id, so that is tried once per hour. */
+  /** A new token has the role's current policies. But each login can use up a secret_id, so a valid token is replaced at most hourly. */
   async #isWorthReplacing(active: ActiveToken, server: Server, signal: AbortSignal): Promise<boolean> {
     if (!active.isFromLogin) return await this.#isReplaced(active, signal);
     const nowMs = this.#deps.clock.monotonicMs();

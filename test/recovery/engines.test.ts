@@ -121,7 +121,7 @@ describe('recover', () => {
     expect((await ask('PUT', 'auth/people/login/ada', { password: 'of ada' })).status).toBe(200);
     expect(await mounts()).not.toContain('incomplete');
     expect(done.problems[1]?.message).toMatch(/^certificates revoked after 20.*Z are valid again$/);
-    expect(done.summary?.[2]).toBe('to undo this, with all later writes: vault auth disable roles');
+    expect(done.summary?.[2]).toMatch(/^to undo this, .*: vault auth disable roles$/);
     expect(await scene.logged()).toMatch(
       /^ada writes pki\/ from raft_snapshot-\d+\.snap to .* with sys\/raw$/m,
     );

@@ -1,6 +1,6 @@
 import { getSystemErrorMap } from 'node:util';
 
-/** Why there was no response, and the fix. */
+/** For these error codes: why there was no response, and the fix. */
 type Meaning = readonly [codes: RegExp, message: string, advice?: string];
 
 /** The first match wins. Other codes get the system's message. `CA_CERT` is replaced by the name of the setting. */

@@ -45,7 +45,7 @@ export async function isDisabled(live: LiveCluster, { path, to }: RecoveryReques
   const other = paths.find((one) => one.startsWith(path));
   if (other && !WITH_API.includes(String(fieldOf(mounts[`${name}/`], 'type')))) {
     const move = `first run "vault ${folder ? 'auth' : 'secrets'} move ${other} NEW_PATH", which revokes its leases`;
-    throw refuse(other === path ? 'is in use' : `is in use by ${other}`, `to recover the former engine, ${move}`);
+    throw refuse(other === path ? 'is in use' : `is in use by ${other}`, `to recover the old one, ${move}`);
   }
   return !paths.some((one) => path.startsWith(one));
 }

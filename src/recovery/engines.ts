@@ -1,6 +1,6 @@
 // Finds disabled secrets engines and auth methods in snapshots, and decides whether they can come back.
 
-import { fieldOf } from '../base/fields.ts';
+import { fieldOf, isRecord } from '../base/fields.ts';
 import { timeOf } from '../base/units.ts';
 import { ignoring, SnapshotError } from '../errors.ts';
 import { SecretReader } from '../snapshot/secrets.ts';
@@ -70,7 +70,7 @@ export async function findEngines(
     const engine = found.get(path);
     if (engine === undefined) return { path, now: 'gone' };
     const { snapshot } = engine;
-    const caveats = describeCaveats(engine);
+    const caveats = [...describeCaveats(engine), ...describeLostSettings(engine)];
     const write = async () => {
       if (!raw.includes(engine)) return await writeContents(live, engine);
       const action = `writes ${withNamespace(live, path)} from ${snapshot.name} to ${live.server.address}`;
@@ -120,12 +120,19 @@ async function findEngine(
     await confirmCluster(snapshot, openAuthentic(snapshot, unseal.keys).readClusterId(snapshot.summary));
     const mount = reader.findEngine();
     if (mount) return { path, mount, snapshot, secrets: reader.found, records: reader.records };
+    const outer = [...reader.mounts.values()].find((one) => one !== engine && engine.startsWith(one));
+    if (outer) throw insideError(path, outer.slice(withNamespace(live, '').length));
     print(`${snapshot.name}: does not contain ${path}`);
     if (selector.snapshot) return undefined;
     const older = await ignoring(readRecords(recovery, { before: snapshot.takenAt }, start), 'not_found');
     if (older === undefined) return undefined;
     read = older;
   }
+}
+
+function insideError(path: string, engine: string): SnapshotError {
+  const advice = `recover all of it with "vault-snapshotd recover ${engine}"`;
+  return new SnapshotError('refused', `${path}: is inside the disabled engine ${engine}`, { advice });
 }
 
 async function requireRawAccess(live: LiveCluster, { path }: Engine): Promise<void> {
@@ -159,4 +166,11 @@ function describeCaveats({ path, mount: { type }, snapshot }: Engine) {
   const rotate = `run "vault write -f ${path}rotate-role/NAME" for each static role. Reset a root password by hand`;
   const passwords = caveat(`passwords that Vault rotated ${since} are outdated`, rotate);
   return type === 'database' ? [later, leases, passwords] : [later, leases];
+}
+
+/** The API does not accept nested settings as the server stores them. */
+function describeLostSettings({ path, mount }: Engine) {
+  const nested = Object.entries(fieldOf(mount.entry, 'config') ?? {}).filter(([, value]) => isRecord(value));
+  const fix = 'tune the engine again';
+  return nested.map(([name]) => ({ subject: path, message: `its ${name} has the default value`, fix }));
 }

@@ -73,7 +73,8 @@ export async function writeWithEngines(
       `to undo this, and lose later writes to the engine: ${disableCommand(target, path)}`;
     return { results, summary: recovered.map(undo) };
   } finally {
-    await release();
+    // The lock also ends with this process, and the results must not get lost.
+    await release().catch(() => undefined);
   }
 }
 

@@ -47,7 +47,7 @@ export function disableCommand({ namespace }: LiveCluster, path: string): string
 
 /** Enables the engine with its former settings. */
 export async function enable({ ask, namespace }: LiveCluster, path: string, { type, entry }: Mount) {
-  const { description, options, config, local, plugin_version } = entry as Fields;
+  const { description, options, config, local, seal_wrap, plugin_version } = entry as Fields;
   const { name, table } = locate(path);
   const settings = Object.entries(config ?? {}).map(([key, value]) => {
     if (key === 'token_type') return [key, TOKEN_TYPES[Number(value)]];
@@ -55,7 +55,7 @@ export async function enable({ ask, namespace }: LiveCluster, path: string, { ty
     return [key, key.endsWith('_ttl') ? `${Number(value) / 1e9}s` : value];
   });
   const body = {
-    ...{ type, description, local, options: options ?? {}, plugin_version },
+    ...{ type, description, local, seal_wrap, options: options ?? {}, plugin_version },
     config: Object.fromEntries(settings.filter(([, value]) => !isRecord(value))),
   };
   await ask({ ...POST, path: kv.encode(`${table}/${name}`), namespace, body });

@@ -68,6 +68,7 @@ describe('recover', () => {
     const planned = await recover(scene, 'shop/', '--dry-run');
     expect(outcomes(planned), planned.stderr).toEqual([['shop/', 'missing', 'recoverable']]);
     expect((await ask('GET', 'sys/mounts/shop')).status).toBe(400);
+    expect((await recover(scene, 'shop/team/')).problems[0]?.fix).toContain('vault-snapshotd recover shop/"');
     // As for a restore, only the name of the cluster confirms it.
     expect(await scene.call(argsOf(scene, 'shop/', '--yes'))).toMatchObject({ code: 5 });
     expect(await scene.call(argsOf(scene, 'shop/'), {}, async () => 'y')).toMatchObject({ code: 5 });
@@ -89,9 +90,10 @@ describe('recover', () => {
   it('recovers other engines and auth methods with everything in them', async () => {
     const scene = await makeScene(node);
     await enable('sys/mounts/pki', 'pki', { config: { max_lease_ttl: '9000h' } });
-    await enable('sys/mounts/ssh', 'ssh');
+    await enable('sys/mounts/ssh', 'ssh', { seal_wrap: true });
     await enable('sys/auth/roles', 'approle');
     await enable('sys/auth/people', 'userpass');
+    await node.write('sys/auth/people/tune', { user_lockout_config: { lockout_threshold: '2' } });
     const root = { common_name: 'root', issuer_name: 'first', ttl: '8000h' };
     const { data: ca } = await ask('PUT', 'pki/root/generate/internal', root);
     await node.write('pki/roles/web', { allow_any_name: true });
@@ -120,6 +122,8 @@ describe('recover', () => {
     expect((await ask('PUT', 'auth/roles/login', { ...role, secret_id: secret.secret_id })).status).toBe(200);
     expect((await ask('PUT', 'auth/people/login/ada', { password: 'of ada' })).status).toBe(200);
     expect(await mounts()).not.toContain('incomplete');
+    expect((await ask('GET', 'sys/mounts/ssh')).data.seal_wrap).toBe(true);
+    expect(done.problems.filter(({ message }) => message.includes('user_lockout_config'))).toHaveLength(1);
     expect(done.problems[1]?.message).toMatch(/^certificates revoked after 20.*Z are valid again$/);
     expect(done.summary?.[2]).toMatch(/^to undo this, .*: vault auth disable roles$/);
     expect(await scene.logged()).toMatch(

@@ -1,13 +1,19 @@
 // Finds disabled secrets engines and auth methods in snapshots, and decides whether they can come back.
 
 import { fieldOf } from '../base/fields.ts';
-import { timeOf } from '../base/units.ts';
+import { countOf, timeOf } from '../base/units.ts';
 import { ignoring, SnapshotError } from '../errors.ts';
 import { SecretReader } from '../snapshot/secrets.ts';
 import { SNAPSHOT } from '../vault/errors.ts';
 import * as kv from '../vault/kv.ts';
 import { type ChoiceRules, readRecords } from './choose.ts';
-import { type Difference, type LiveCluster, type RecoveryRequest, withNamespace } from './compare.ts';
+import {
+  type Caveat,
+  type Difference,
+  type LiveCluster,
+  type RecoveryRequest,
+  withNamespace,
+} from './compare.ts';
 import { tryEngines } from './engine-trial.ts';
 import { writeAuditLog } from './journal.ts';
 import { openAuthentic } from './read-secrets.ts';
@@ -28,8 +34,7 @@ const BUILT_IN = ['sys/', 'cubbyhole/', 'identity/', 'auth/token/'];
 
 /** Whether nothing is mounted at this path, so it might be a disabled engine. Throws if another mount is in the way. */
 export async function isDisabled(live: LiveCluster, { path, to }: RecoveryRequest): Promise<boolean> {
-  // An engine only comes back at its old path, because policies refer to that path.
-  if (!path.endsWith('/') || path !== to) return false;
+  if (!path.endsWith('/')) return false;
   const refuse = (fact: string, advice: string) =>
     new SnapshotError('refused', `${path}: ${fact}`, { advice });
   if (BUILT_IN.includes(path)) throw refuse('is built in', 'to roll it back, run "vault-snapshotd restore"');
@@ -47,7 +52,10 @@ export async function isDisabled(live: LiveCluster, { path, to }: RecoveryReques
     const move = `first run "vault ${folder ? 'auth' : 'secrets'} move ${other} NEW_PATH", which revokes its leases`;
     throw refuse(other === path ? 'is in use' : `is in use by ${other}`, `to recover the old one, ${move}`);
   }
-  return !paths.some((one) => path.startsWith(one));
+  if (paths.some((one) => path.startsWith(one))) return false;
+  // An engine only comes back at its old path, because policies refer to that path.
+  if (path !== to) throw refuse('is not enabled', 'leave out --to. You can move the engine afterwards');
+  return true;
 }
 
 /** Finds the latest snapshot with each engine, and runs all checks that are possible without changing the cluster. */
@@ -58,9 +66,10 @@ export async function findEngines(
   selector: ChoiceRules,
 ): Promise<readonly Difference[]> {
   const found = new Map<string, Engine>();
+  const seen = new Set<string>();
   for (const path of paths) {
     await requirePermissions(live, path, { [SNAPSHOT]: ['read', 'update'] });
-    const engine = await findEngine(recovery, live, path, selector);
+    const engine = await findEngine(recovery, live, path, selector, seen);
     if (engine) found.set(path, engine);
   }
   const raw = [...found.values()].filter(({ mount }) => !WITH_API.includes(mount.type));
@@ -68,7 +77,7 @@ export async function findEngines(
   if (raw.length > 0) await tryEngines(recovery, live, raw);
   return paths.map((path) => {
     const engine = found.get(path);
-    if (engine === undefined) return { path, now: 'gone' };
+    if (engine === undefined) return { path, now: 'gone', caveats: [describeMissing(path, seen)] };
     const { snapshot } = engine;
     const caveats = describeCaveats(engine);
     const write = async () => {
@@ -101,11 +110,13 @@ async function requirePermissions(
   });
 }
 
+/** Adds the paths of all engines that it sees to `seen`. */
 async function findEngine(
   recovery: Recovery,
   live: LiveCluster,
   path: string,
   selector: ChoiceRules,
+  seen: Set<string>,
 ): Promise<Engine | undefined> {
   const { unseal, host, print } = recovery;
   const engine = withNamespace(live, path);
@@ -114,18 +125,41 @@ async function findEngine(
     return new SecretReader({ unseal, paths: [engine], engine });
   };
   const confirmCluster = clusterConfirmation(recovery, live);
+  const enabled = Object.entries((await kv.get(live, locate(path).table)) ?? {});
   let read = await readRecords(recovery, { ...selector, changesVault: true }, start);
   for (;;) {
     const { snapshot, reader } = read;
     await confirmCluster(snapshot, openAuthentic(snapshot, unseal.keys).readClusterId(snapshot.summary));
     const mount = reader.findEngine();
-    if (mount) return { path, mount, snapshot, secrets: reader.found, records: reader.records };
-    print(`${snapshot.name}: does not contain ${path}`);
+    const { found: secrets, records } = reader;
+    // It was moved to make room for the old one.
+    const [moved] = enabled.find(([, one]) => fieldOf(one, 'uuid') === fieldOf(mount?.entry, 'uuid')) ?? [];
+    if (mount && (!moved || selector.snapshot)) {
+      const unit = { kv: 'secret', transit: 'key' }[mount.type] ?? 'record';
+      print(`${snapshot.name}: contains ${path} with ${countOf(secrets.size + records.size, unit)}`);
+      return { path, mount, snapshot, secrets, records };
+    }
+    const fact = moved ? `its ${path} is still enabled, as ${moved}` : `does not contain ${path}`;
+    print(`${snapshot.name}: ${fact}`);
+    const root = withNamespace(live, '');
+    for (const one of reader.mounts.values()) if (one.startsWith(root)) seen.add(one.slice(root.length));
+    const parent = [...seen].find((one) => one !== path && path.startsWith(one));
+    if (parent)
+      throw new SnapshotError('usage', `${path}: was in ${parent}, which is not enabled`, {
+        advice: `recover all of it: write ${parent}`,
+      });
     if (selector.snapshot) return undefined;
     const older = await ignoring(readRecords(recovery, { before: snapshot.takenAt }, start), 'not_found');
     if (older === undefined) return undefined;
     read = older;
   }
+}
+
+function describeMissing(subject: string, seen: ReadonlySet<string>): Caveat {
+  const name = subject.replace(/\/+$/, '').toLowerCase();
+  const similar = [...seen].filter((one) => one !== subject && one.toLowerCase().includes(name));
+  const hint = similar.length > 0 ? `Snapshots have ${similar.join(', ')}` : 'Auth methods are below auth/';
+  return { subject, message: 'no disabled engine found with this path', fix: `check the path. ${hint}` };
 }
 
 async function requireRawAccess(live: LiveCluster, { path }: Engine): Promise<void> {
@@ -140,16 +174,17 @@ async function requireRawAccess(live: LiveCluster, { path }: Engine): Promise<vo
 }
 
 /** How the recovered engine differs from the one that was disabled. */
-function describeCaveats({ path, mount: { type }, snapshot }: Engine) {
+function describeCaveats({ path, mount: { type, versioned }, snapshot }: Engine) {
   const since = `after ${timeOf(snapshot.takenAt)}`;
   const caveat = (message: string, fix: string) => ({ subject: path, message, fix });
-  if (type === 'kv') {
+  if (versioned) {
     const fix = `redo any settings in ${path}config. "vault-snapshotd shell" shows older versions`;
-    return [caveat(`only has the latest version of each secret, and nothing written ${since}`, fix)];
+    return [caveat(`has no older or deleted versions, and nothing written ${since}`, fix)];
   }
   if (type === 'transit')
     return [caveat(`keys and key versions created ${since} are lost`, 'find the data that needs them')];
   const later = caveat(`changes ${since} are lost, and deleted entries are back`, 'repeat these changes');
+  if (type === 'kv') return [later];
   if (type === 'pki') return [later, caveat(`certificates revoked ${since} are valid again`, 'revoke them')];
   if (path.startsWith('auth/')) {
     const fix = 'let clients log in again. Use the new accessor in aliases and templated policies';

@@ -2,7 +2,7 @@
 
 import { inParallel } from '../base/parallel.ts';
 import { ignoring, SnapshotError, toExpectedError, toSnapshotError } from '../errors.ts';
-import type { ChoiceRules } from './choose.ts';
+import type { ChoiceRules, Snapshot } from './choose.ts';
 import { checkLiveCluster, type Difference, type LiveCluster, type RecoveryRequest } from './compare.ts';
 import { findEngines, isDisabled } from './engines.ts';
 import { lockRecovery, type Recovery } from './recovery.ts';
@@ -57,12 +57,15 @@ export async function writeWithEngines(
   const engines = planned.filter(({ engineFrom }) => engineFrom);
   const sources = engines.map(({ engineFrom }) => engineFrom!);
   const save = async () => {
-    // Hold each source, or the new snapshot could make retention delete the last one with the engine. Skipped if this
-    // host cannot sign, because an unsigned hold must not replace a signed one.
-    for (const { destination, name } of sources)
-      if (destination && destination.staticName === undefined && destination.signatures?.canSign !== false)
-        await keepForWeek(destination, name, recovery.signal);
-    await saveCurrentState(recovery, { source: sources[0]!, target, reason: 'on request', askDaemon });
+    // Hold each source, or the new snapshot could make retention delete the last one with the engine. An unsigned hold
+    // must not replace a signed one. Without a hold, do not ask the daemon: only its snapshots delete or replace others.
+    const canHold = ({ destination }: Snapshot) =>
+      destination?.staticName === undefined && destination?.signatures?.canSign !== false;
+    for (const { destination, name } of sources.filter(canHold))
+      if (destination) await keepForWeek(destination, name, recovery.signal);
+    const request = { source: sources[0]!, target, reason: 'on request' } as const;
+    const ask = sources.every(canHold) ? askDaemon : async () => undefined;
+    await saveCurrentState(recovery, { ...request, askDaemon: ask });
   };
   const release = await lockRecovery(recovery, target.server.address, target.cluster.cluster_id);
   try {

@@ -3,6 +3,7 @@
 import { timeOf } from '../base/units.ts';
 import type { SnapshotError } from '../errors.ts';
 import { isAt, type SecretVersion } from '../snapshot/secrets.ts';
+import { BESIDE_CANARY, besideCanary, fromRoot } from '../vault/canary.ts';
 import type { ChoiceRules, Snapshot } from './choose.ts';
 import {
   type Caveat,
@@ -42,7 +43,15 @@ export async function searchSnapshots(
     return { from: secrets.takenAt, lacking: some.filter((one, at) => needsOlder(one, all[at]!)) };
   };
   const { from, lacking } = await look(wanted, { ...selector, changesVault: true });
-  if (lacking.length === 0 || selector.snapshot !== undefined) return [...found.values()];
+  const { canary } = recovery.loaded.values;
+  // The daemon changes its canary secrets with each snapshot.
+  const own = canary ? [canary, ...BESIDE_CANARY.map((what) => besideCanary(canary, what))] : [];
+  const isNoise = ({ path, now }: Difference) =>
+    now === 'changed' &&
+    own.some((one) => fromRoot(one) === withNamespace(live, path)) &&
+    !wanted.some(({ to }) => to === path);
+  const listFound = () => [...found.values()].filter((one) => !isNoise(one));
+  if (lacking.length === 0 || selector.snapshot !== undefined) return listFound();
 
   const left = new Set(lacking);
   const errors: SnapshotError[] = [];
@@ -62,7 +71,7 @@ export async function searchSnapshots(
   // It could be in a snapshot that cannot be read.
   const [unread] = errors;
   for (const [path, one] of found) if (unread && one.now === 'gone') found.set(path, { ...one, now: unread });
-  return [...found.values()];
+  return listFound();
 }
 
 /** A folder can be deleted in several steps. But searching further would also recover secrets that were deleted on purpose. */

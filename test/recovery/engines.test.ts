@@ -1,9 +1,10 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readdir } from 'node:fs/promises';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { pass, startProxy } from '../fakes/proxy.ts';
+import { aKeyPair } from '../fakes/signing-keys.ts';
 import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, TESTED_SERVER } from '../servers/binaries.ts';
 import { removeVault, startVault } from '../servers/vault.ts';
@@ -131,6 +132,59 @@ describe('recover', () => {
         { message: 'pki/: is in use; nothing was written to Vault', fix: expect.stringContaining('move') },
       ],
     });
+  });
+
+  it('finds the old engine behind a new one that was moved away, and explains wrong paths', async () => {
+    const scene = await makeScene(node);
+    await enable('sys/mounts/app/notes', 'kv');
+    await node.write('app/notes/a', { old: true });
+    await scene.take();
+    await ask('DELETE', 'sys/mounts/app/notes');
+    const fixFor = async (...args: string[]) => (await recover(scene, ...args)).problems[0]?.fix;
+    expect(await fixFor('app/notes')).toContain('slash at the end');
+    expect(await fixFor('app/notes/team/')).toBe('recover all of it: write app/notes/');
+    expect(await fixFor('Notes/')).toBe('check the path. Snapshots have app/notes/');
+    expect(await fixFor('app/notes/', '--to', 'other/')).toContain('leave out --to');
+    await enable('sys/mounts/app/notes', 'kv');
+    await scene.take();
+    await node.write('sys/remount', { from: 'app/notes', to: 'newer' });
+    await until('the move', async () => (await mounts()).includes('newer/'));
+    const { stderr, problems } = await recover(scene, 'app/notes/');
+    expect((await ask('GET', 'app/notes/a')).data).toEqual({ old: true });
+    expect(stderr).toContain('contains app/notes/ with 1 secret');
+    expect(problems[0]?.fix).not.toContain('config');
+  });
+
+  it('does not mention the canary, and saves a snapshot that passes a check without one', async () => {
+    await enable('sys/mounts/birds', 'kv');
+    await enable('sys/mounts/cages', 'kv');
+    const scene = await makeScene(node, { canary: 'birds/canary' });
+    await scene.take();
+    await scene.take();
+    expect(await recover(scene, 'birds/')).toMatchObject({ rows: [], problems: [] });
+    await ask('DELETE', 'sys/mounts/cages');
+    await recover(scene, 'cages/');
+    const verify = ['verify', '--json', '--config', scene.config, '--keys', `${scene.directory}/keys`];
+    expect(await scene.call(verify)).toMatchObject({ code: 0, problems: [] });
+  });
+
+  it('does not let the daemon replace a snapshot that it cannot hold', async () => {
+    const { publicKey, signingKey } = aKeyPair();
+    const public_key = publicKey.export({ type: 'spki', format: 'der' }).toString('base64');
+    const scene = await makeScene(node, { public_key });
+    const [config, file] = [`${scene.directory}/signing.json`, `${scene.directory}/key`];
+    await writeFile(file, (await signingKey.read()).reveal(), { mode: 0o600 });
+    const base = JSON.parse(await readFile(`${scene.directory}/snapshot.json`, 'utf8'));
+    const settings = { ...base, signing_key: { file }, public_key, frequency: '720h', retain: 1 };
+    await writeFile(config, JSON.stringify(settings), { mode: 0o600 });
+    await enable('sys/mounts/signed', 'transit');
+    const daemon = spawn(PROGRAM[0], [PROGRAM[1], '--config', config], { stdio: 'ignore' });
+    onTestFinished(() => void daemon.kill('SIGKILL'));
+    const list = () => scene.call(['list', '--json', '--config', config]);
+    await until('a snapshot', async () => (await list()).rows[0]?.state === 'verified');
+    await ask('DELETE', 'sys/mounts/signed');
+    expect((await recover(scene, 'signed/')).stderr).toContain('this host cannot sign');
+    expect((await list()).rows.map(({ state }) => state)).toEqual(['unverified', 'verified']);
   });
 
   it('refuses damaged records, because the engine fails in an isolated server', async () => {

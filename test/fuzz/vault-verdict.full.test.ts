@@ -36,7 +36,7 @@ const STRICTER = [
   // Go accepts the end of the file as the end of the tar.
   /archive: is incomplete/,
   // No server writes its files in another order, or one of them twice. Go uses the last one.
-  /has ".*" instead of|the header of .* is damaged|the size of .* cannot be read/,
+  /contains ".*" instead of|the header of .* is damaged|the size of .* cannot be read/,
   // Go does not compare the size, and reads a missing number as zero.
   /according to meta\.json|meta\.json cannot be read|has \d+ bytes/,
   // Go ignores blanks, and everything after the first record that it cannot read.

@@ -165,14 +165,17 @@ const DAMAGED: Readonly<Record<string, readonly [archive: Buffer, message: strin
     }),
     'unexpected data after its last file',
   ],
-  'has a file twice': [withMembers(meta, meta, state, sums, sealed), 'has "meta.json" instead of state.bin'],
+  'has a file twice': [
+    withMembers(meta, meta, state, sums, sealed),
+    'contains "meta.json" instead of state.bin',
+  ],
   'lacks SHA256SUMS.sealed, because the seal failed': [
     withMembers(meta, state, sums),
     'SHA256SUMS.sealed is missing',
   ],
   'has a link': [
     withMembers(meta, { ...state, type: '2' }, sums, sealed),
-    'has "state.bin" instead of state.bin',
+    'contains "state.bin" instead of state.bin',
   ],
   'has a header with a wrong checksum': [
     withMembers({ ...meta, hasWrongChecksum: true }, state, sums, sealed),

@@ -42,10 +42,13 @@ export async function bootstrapServer(
   { keys, marker, admit }: BootstrapOptions,
 ): Promise<void> {
   await refuseOtherSeal(server, snapshot);
+  const isNew = !existsSync(marker);
   const temporary = await initialize(server, snapshot, marker);
   const isEmpty = () => isStillEmpty(server, temporary);
   const notReady = () => server.fault('failed', 'not ready after initialization', READ_LOG);
-  if (await server.until(isEmpty, READY_MS, notReady)) {
+  // If this run has initialized it, its keys only look wrong because someone else enters others at the same time.
+  const needsSnapshot = async () => (isNew ? (await isEmpty()) || undefined : await isEmpty());
+  if (await server.until(needsSnapshot, READY_MS, notReady)) {
     const facts = await server.describe();
     await requireEmptyCluster(server, snapshot, facts, temporary.token);
     await admit?.(facts);

@@ -230,15 +230,17 @@ itConcurrent('exits with 11 without unseal keys, and checks the cluster once it 
 
 itConcurrent('restores the snapshot even if a script keeps entering the old unseal keys', async () => {
   const server = await emptyServer();
-  let interruptions = 40;
+  // How many keys the script enters before each request. Two before the last key make the right keys look wrong.
+  const interruptions: number[] = [...Array(12).fill([0, 0, 2]).flat(), ...Array(10).fill(1)];
   const proxy = await startProxy(server.address, async (passage) => {
-    if (passage.path.endsWith('sys/unseal') && interruptions-- > 0)
-      await server.request('PUT', 'sys/unseal', { key: source.keys[0] });
+    const count = passage.path.endsWith('sys/unseal') ? (interruptions.shift() ?? 0) : 0;
+    for (const key of source.keys.slice(0, count)) await server.request('PUT', 'sys/unseal', { key });
     await pass(passage);
   });
   onTestFinished(() => proxy.close());
   const { bootstrap } = await hostOf(server, { addr: proxy.address, recovery: {} });
   const waiting = bootstrap('--wait');
+  await until('all interruptions', async () => interruptions.length === 0);
   await until('the script to unseal the restored server', async () => {
     for (const key of source.keys.slice(0, 2)) await server.request('PUT', 'sys/unseal', { key });
     return (

@@ -5,7 +5,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { anySignal, tryBriefly } from '../base/deadline.ts';
 import { inParallel } from '../base/parallel.ts';
 import { MINUTE_MS } from '../base/units.ts';
-import { SnapshotError, toExpectedError } from '../errors.ts';
+import { ignoreFailure, SnapshotError } from '../errors.ts';
 import { needsAcceptance } from '../snapshot/hold.ts';
 import { time } from '../snapshot/manifest-claims.ts';
 import type { StoredSnapshot } from '../snapshot/state.ts';
@@ -85,6 +85,5 @@ export async function shareFindings(
   };
   if (isDeepStrictEqual({ ...change(listed), accepted_at: listed.accepted_at }, listed)) return;
   const limited = anySignal([signal, AbortSignal.timeout(SHARE_MS)]);
-  // Rethrows aborts and bugs.
-  await updateFindings(destination, change, limited).catch((error) => toExpectedError(error, signal));
+  await ignoreFailure(updateFindings(destination, change, limited), signal);
 }

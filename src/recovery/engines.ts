@@ -119,6 +119,7 @@ async function findEngine(
   seen: Set<string>,
 ): Promise<Engine | undefined> {
   const { unseal, host, print } = recovery;
+  const root = withNamespace(live, '');
   const engine = withNamespace(live, path);
   const start = (name: string) => {
     writeAuditLog(`reads ${engine} from ${name}`, host);
@@ -140,10 +141,9 @@ async function findEngine(
       return { path, mount, snapshot, secrets, records };
     }
     const outer = [...reader.mounts.values()].find((one) => one !== engine && engine.startsWith(one));
-    if (outer) throw insideError(path, outer.slice(withNamespace(live, '').length));
+    if (outer) throw insideError(path, outer.slice(root.length));
     const fact = moved ? `its ${path} is still enabled, as ${moved}` : `does not contain ${path}`;
     print(`${snapshot.name}: ${fact}`);
-    const root = withNamespace(live, '');
     for (const one of reader.mounts.values()) if (one.startsWith(root)) seen.add(one.slice(root.length));
     if (selector.snapshot) return undefined;
     const older = await ignoring(readRecords(recovery, { before: snapshot.takenAt }, start), 'not_found');

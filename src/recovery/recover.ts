@@ -1,4 +1,4 @@
-// Finds what `recover` can bring back, and writes it.
+// Finds recoverable secrets and engines, and writes them to Vault.
 
 import { inParallel } from '../base/parallel.ts';
 import { ignoring, SnapshotError, toExpectedError, toSnapshotError } from '../errors.ts';

@@ -135,13 +135,13 @@ async function isStillEmpty(
   server: RecoveryServer,
   { keys, token }: TemporaryKeys,
 ): Promise<boolean | undefined> {
+  await server.refuseRemoved();
   const status = await server.status();
   if (status === undefined || (status.sealed && status.type !== 'shamir')) return undefined;
   const isOpen = !status.sealed || (await server.unseal(keys));
   if (!isOpen) return isOpen;
-  const isKnown = await server.isTokenValid(token);
-  // OpenBao responds to this before it is active, but cannot accept a snapshot yet.
-  return isKnown && !(await server.isActive()) ? undefined : isKnown;
+  // A standby would forward this request to the cluster of the snapshot.
+  return (await server.isActive()) ? await server.isTokenValid(token) : undefined;
 }
 
 /** Other nodes would be lost with the empty cluster, and an older version cannot open the snapshot. */

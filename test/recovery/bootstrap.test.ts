@@ -13,7 +13,7 @@ import { fill } from '../servers/vault-data.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import { startAutoUnsealed } from './auto-unsealed.ts';
-import { makeScene, type Output, PROGRAM } from './scene.ts';
+import { isRestore, makeScene, type Output, PROGRAM } from './scene.ts';
 import { UploadGate } from './upload-gate.ts';
 
 const MB = 1_000_000;
@@ -50,8 +50,8 @@ async function expectFilled(server: VaultNode, output: Output): Promise<void> {
   expect(json.data).toEqual({ value: 'kept' });
 }
 
-const isInitialized = async (server: VaultNode) =>
-  (await server.request('GET', 'sys/seal-status')).json.initialized;
+const sealStatusOf = async (server: VaultNode) => (await server.request('GET', 'sys/seal-status')).json;
+const isInitialized = async (server: VaultNode) => (await sealStatusOf(server)).initialized;
 
 itConcurrent('bootstraps an empty server, even after kill -9 at each step', async () => {
   const server = await emptyServer();
@@ -230,31 +230,50 @@ itConcurrent('exits with 11 without unseal keys, and checks the cluster once it 
 
 itConcurrent('restores the snapshot even if a script keeps entering the old unseal keys', async () => {
   const server = await emptyServer();
+  const enterKeys = async (count: number) => {
+    for (const key of source.keys.slice(0, count)) await server.request('PUT', 'sys/unseal', { key });
+  };
   // How many keys the script enters before each request. Two before the last key make the right keys look wrong.
   const interruptions: number[] = [...Array(12).fill([0, 0, 2]).flat(), ...Array(10).fill(1)];
+  // After the restore, it is a standby for a moment. If it forwards a request to the source, Vault removes it.
+  let standbyChecks = 0;
+  const forwarded: string[] = [];
   const proxy = await startProxy(server.address, async (passage) => {
-    const count = passage.path.endsWith('sys/unseal') ? (interruptions.shift() ?? 0) : 0;
-    for (const key of source.keys.slice(0, count)) await server.request('PUT', 'sys/unseal', { key });
-    await pass(passage);
+    const { path, incoming } = passage;
+    if (path.endsWith('sys/unseal')) await enterKeys(interruptions.shift() ?? 0);
+    if (standbyChecks > 0 && incoming.headers['x-vault-token']) forwarded.push(path);
+    if (standbyChecks > 0 && path.endsWith('sys/health')) {
+      standbyChecks--;
+      return await passage.answer(429, {}, '{"sealed":false,"standby":true}');
+    }
+    const response = await passage.forward();
+    if (isRestore(passage)) {
+      await until('the restore', async () => (await sealStatusOf(server)).sealed === true);
+      await enterKeys(2);
+      standbyChecks = 3;
+    }
+    await passage.giveBack(response);
   });
   onTestFinished(() => proxy.close());
   const { bootstrap } = await hostOf(server, { addr: proxy.address, recovery: {} });
-  const waiting = bootstrap('--wait');
-  await until('all interruptions', async () => interruptions.length === 0);
-  await until('the script to unseal the restored server', async () => {
-    for (const key of source.keys.slice(0, 2)) await server.request('PUT', 'sys/unseal', { key });
-    return (
-      (await server.request('GET', 'sys/health')).json.sealed === false && !(await hasTemporaryState(server))
-    );
-  });
-  await expectFilled(server, await waiting);
+  await expectFilled(server, await bootstrap('--wait'));
+  expect(forwarded).toEqual([]);
 });
 
-/** The source's token is only valid after the restore. */
-async function hasTemporaryState(server: VaultNode): Promise<boolean> {
-  const { status } = await server.request('GET', 'auth/token/lookup-self', undefined, source.rootToken);
-  return status !== 200;
-}
+itConcurrent('stops waiting if the cluster of the snapshot has removed the server', async () => {
+  const server = await emptyServer();
+  let isRemoved = false;
+  const proxy = await startProxy(server.address, async (passage) => {
+    isRemoved ||= isRestore(passage);
+    if (!isRemoved || !passage.path.endsWith('sys/seal-status')) await pass(passage);
+    else await passage.answer(200, {}, '{"initialized":true,"sealed":true,"removed_from_cluster":true}');
+  });
+  onTestFinished(() => proxy.close());
+  const { bootstrap } = await hostOf(server, { addr: proxy.address });
+  const { code, stderr } = await bootstrap('--wait');
+  expect(code, stderr).toBe(1);
+  expect(stderr).toMatch(/was removed by the cluster of the snapshot.*\nfix: stop it and empty/);
+});
 
 itConcurrent(
   "needs no keys for a server with the source's auto-unseal, and rejects a server without it",

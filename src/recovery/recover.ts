@@ -76,8 +76,7 @@ export async function writeWithEngines(
       `to undo this, and lose later writes to the engine: ${disableCommand(target, path)}`;
     return { results, summary: recovered.map(undo) };
   } finally {
-    // The lock also ends with this process, and the results must not get lost.
-    await release().catch(() => undefined);
+    await release();
   }
 }
 

@@ -10,7 +10,7 @@ import { type Endpoint, RELAY, type Route, relay } from './relay.ts';
 /** In the server's own network. Not 127.0.0.1, because a KMS could have that address. */
 export const SERVER_ADDRESS = '127.0.0.2';
 const API = { host: SERVER_ADDRESS, port: 8200 };
-const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin';
+export const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin';
 
 /** Programs and libraries for plugins, CA certificates and devices. Read-only, or an audit log at /dev/null would change its mode. */
 const MOUNTED = [

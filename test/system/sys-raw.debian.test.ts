@@ -13,7 +13,7 @@ import './program.ts';
 const PAGE = readFileSync(join(ROOT, 'docs/recover.md'), 'utf8');
 const sectionOf = (title: string) => blocksOf(PAGE.split(`## ${title}\n`)[1] ?? '');
 const [, addNode] = sectionOf('One disk has survived');
-const [, enableRaw, recoverEngine, disableRaw] = sectionOf('Bring back a disabled engine');
+const [, enableRaw, recoverEngine, disableRaw] = sectionOf('Recover a disabled engine');
 
 it.each([
   ['Vault', VAULT],

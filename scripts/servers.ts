@@ -1,4 +1,10 @@
-import { ALL_SERVERS, DEBIAN_SERVERS, QUICK_SERVERS } from '../test/servers/binaries.ts';
+import {
+  ALL_SERVERS,
+  DEBIAN_SERVERS,
+  isConda,
+  QUICK_SERVERS,
+  type ServerSource,
+} from '../test/servers/binaries.ts';
 import { installServer } from '../test/servers/install.ts';
 
 /**
@@ -8,11 +14,16 @@ import { installServer } from '../test/servers/install.ts';
 async function main(args: readonly string[]): Promise<void> {
   const stop = new AbortController();
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => stop.abort());
-  const paths: Record<string, string> = {};
   const some = args.includes('--debian') ? DEBIAN_SERVERS : QUICK_SERVERS;
-  for (const source of args.includes('--all') ? ALL_SERVERS : some)
-    paths[source.name] = await installServer(source, console.error, stop.signal);
-  if (!args.includes('--quiet')) console.log(JSON.stringify(paths));
+  const sources = [...new Set(args.includes('--all') ? ALL_SERVERS : some)];
+  const install = async (source: ServerSource) => [
+    source.name,
+    await installServer(source, console.error, stop.signal),
+  ];
+  const paths = await Promise.all(sources.filter((one) => !isConda(one)).map(install));
+  // One after the other, because micromamba locks its cache.
+  for (const source of sources.filter(isConda)) paths.push(await install(source));
+  if (!args.includes('--quiet')) console.log(JSON.stringify(Object.fromEntries(paths)));
 }
 
 await main(process.argv.slice(2)).catch((error: unknown) => {

@@ -12,15 +12,11 @@ async function main(args: readonly string[]): Promise<number> {
   const isOnDebian = isFull || args.includes('--debian');
   const named = args.filter((arg) => arg !== '--full' && arg !== '--debian');
   const rest = isOnDebian && !isFull && named.length === 0 ? ['.debian.test.ts'] : named;
-  for (const script of [
-    ['scripts/build.ts'],
-    ['scripts/servers.ts', '--quiet', ...(isFull ? ['--all'] : isOnDebian ? ['--debian'] : [])],
-  ]) {
-    const code = await run(script);
-    if (code !== 0) {
-      console.log('no test was run\n0 passed, 1 failed');
-      return code;
-    }
+  const servers = ['scripts/servers.ts', '--quiet', ...(isFull ? ['--all'] : isOnDebian ? ['--debian'] : [])];
+  const failed = (await Promise.all([run(['scripts/build.ts']), run(servers)])).find((code) => code !== 0);
+  if (failed) {
+    console.log('no test was run\n0 passed, 1 failed');
+    return failed;
   }
   const kind = isFull ? 'FULL' : 'DEBIAN';
   const env = isOnDebian ? { [`VAULT_SNAPSHOTD_TEST_${kind}`]: '1' } : {};

@@ -5,9 +5,8 @@ import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
 import { bundlePlugin } from '../../scripts/bundle.ts';
 import { scratchDirectory } from '../fakes/scratch.ts';
-import { onTestFinished } from '../fakes/test-end.ts';
 import { serverBinary, TESTED_SERVER } from '../servers/binaries.ts';
-import { removeVault, startVault } from '../servers/vault.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import { blocksOf } from '../system/docs-blocks.ts';
 // Builds the program if it is stale.
 import '../system/program.ts';
@@ -26,8 +25,7 @@ it('issues restic passwords with the documented commands', async () => {
     'vault-snapshotd': join(ROOT, 'bin/vault-snapshotd'),
   };
   for (const [name, path] of Object.entries(programs)) await symlink(path, at(`programs/${name}`));
-  const vault = await startVault({ extraConfig: `plugin_directory = "${at('plugins')}"` });
-  onTestFinished(() => removeVault(vault));
+  const vault = await vaultForTest({ extraConfig: `plugin_directory = "${at('plugins')}"` });
   const env = {
     PATH: [at('programs'), dirname(process.execPath), process.env.PATH].join(':'),
     HOME: directory,

@@ -2,18 +2,17 @@ import { execFile } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import { scratchDirectory } from '../fakes/scratch.ts';
 import { serverBinary, TESTED_SERVER } from '../servers/binaries.ts';
 import { makeRepository, REPOSITORY_PASSWORD } from '../servers/restic.ts';
-import { removeVault, startVault } from '../servers/vault.ts';
 import { appRole } from '../servers/vault-data.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import { PROGRAM, run } from '../system/program.ts';
 import { makeScene } from '../system/scene.ts';
 
 it('lists, verifies and restores snapshots in a restic repository', async () => {
-  const vault = await startVault();
-  onTestFinished(() => removeVault(vault));
+  const vault = await vaultForTest();
   const scene = await makeScene(vault.address, await appRole(vault), { local_storage: undefined, retain: 1 });
   const [repository, keys] = [join(scene.directory, 'repository'), join(scene.directory, 'keys')];
   await makeRepository(repository);

@@ -1,15 +1,16 @@
 import { spawn } from 'node:child_process';
 import { hash } from 'node:crypto';
 import { once } from 'node:events';
-import { cp, mkdir, readdir, readFile, writeFile } from 'node:fs/promises';
+import { cp, mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { afterAll, beforeAll, expect } from 'vitest';
 import { pass, startProxy } from '../fakes/proxy.ts';
 import { scratchDirectory } from '../fakes/scratch.ts';
 import { itConcurrent, onTestFinished } from '../fakes/test-end.ts';
-import { removeVault, startEmptyVault, startVault } from '../servers/vault.ts';
+import { removeVault, startVault } from '../servers/vault.ts';
 import { fill } from '../servers/vault-data.ts';
+import { emptyVaultForTest, vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import { startAutoUnsealed } from './auto-unsealed.ts';
@@ -28,11 +29,7 @@ beforeAll(async () => {
 
 afterAll(() => source && removeVault(source));
 
-async function emptyServer(): Promise<VaultNode> {
-  const server = await startEmptyVault({ nodeId: 'new' });
-  onTestFinished(() => removeVault(server));
-  return server;
-}
+const emptyServer = () => emptyVaultForTest({ nodeId: 'new' });
 
 /** Prepares a host that can bootstrap this server from a snapshot of the source. */
 async function hostOf(server: VaultNode, settings: object = {}, from = source) {
@@ -161,8 +158,7 @@ itConcurrent(
 );
 
 itConcurrent('shows a fix if the server was already initialized with another cluster', async () => {
-  const other = await startVault();
-  onTestFinished(() => removeVault(other));
+  const other = await vaultForTest();
   const output = await (await hostOf(other)).bootstrap();
   expect(output.code).toBe(5);
   expect(output.stderr).toContain('empty its data directory');
@@ -260,6 +256,20 @@ itConcurrent('restores the snapshot even if a script keeps entering the old unse
   expect(forwarded).toEqual([]);
 });
 
+itConcurrent('reports its result even if it cannot clean up, because the disk has failed', async () => {
+  const server = await emptyServer();
+  let requests = 0;
+  const proxy = await startProxy(server.address, async (passage) => {
+    // The snapshot was read by now. Nothing below a link to itself can be removed.
+    if (++requests === 2)
+      await rm(scene.state, { recursive: true }).then(() => symlink('state', scene.state));
+    await pass(passage);
+  });
+  onTestFinished(() => proxy.close());
+  const { scene, bootstrap } = await hostOf(server, { addr: proxy.address });
+  expect(await bootstrap('--dry-run')).toMatchObject({ code: 0, rows: [{ result: 'would be restored' }] });
+});
+
 itConcurrent('stops waiting if the cluster of the snapshot has removed the server', async () => {
   const server = await emptyServer();
   let isRemoved = false;
@@ -292,8 +302,7 @@ itConcurrent(
     expect(await isInitialized(other)).toBe(false);
 
     const extraConfig = await readFile(cluster.sealFile, 'utf8');
-    const server = await startEmptyVault({ nodeId: 'new', extraConfig });
-    onTestFinished(() => removeVault(server));
+    const server = await emptyVaultForTest({ nodeId: 'new', extraConfig });
     const output = await (await hostOf(server, { recovery: {} }, cluster.source)).bootstrap();
     expect(output, output.stderr).toMatchObject({ code: 0, rows: [{ result: 'restored' }] });
     const { json } = await server.request('GET', 'app/secret', undefined, cluster.source.rootToken);

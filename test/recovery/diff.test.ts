@@ -1,14 +1,12 @@
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { groupByFolder } from '../../src/recovery/diff.ts';
-import { onTestFinished } from '../fakes/test-end.ts';
-import { removeVault, startVault } from '../servers/vault.ts';
 import { appRole } from '../servers/vault-data.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import { makeScene } from './scene.ts';
 
 it('shows all changed paths if it has unseal keys, and otherwise only those that are not encrypted', async () => {
-  const node = await startVault();
-  onTestFinished(() => removeVault(node));
+  const node = await vaultForTest();
   await node.write('sys/mounts/secret', { type: 'kv', options: { version: '2' } });
   const scene = await makeScene(node, { recovery: {}, canary: 'secret/canary' });
   const put = (path: string, value: number) => node.write(`secret/data/${path}`, { data: { value } });

@@ -6,7 +6,8 @@ import { afterAll, beforeAll, expect, it } from 'vitest';
 import { scratchDirectory } from '../fakes/scratch.ts';
 import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, OPENBAO_2_6, serverBinary, TESTED_SERVER } from '../servers/binaries.ts';
-import { removeVault, startEmptyVault, startVault } from '../servers/vault.ts';
+import { removeVault, startVault } from '../servers/vault.ts';
+import { emptyVaultForTest, vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import { makeScene, PROGRAM, type Scene } from './scene.ts';
@@ -129,8 +130,7 @@ it('fails if it has to skip newer snapshots, and reports them', async () => {
 });
 
 it('accepts the lower raft index after a bootstrap with an old snapshot', async () => {
-  const [old, server] = await Promise.all([startVault(), startEmptyVault()]);
-  for (const one of [old, server]) onTestFinished(() => removeVault(one));
+  const [old, server] = await Promise.all([vaultForTest(), emptyVaultForTest()]);
   await old.write('sys/mounts/app', { type: 'kv', options: { version: '1' } });
   const former = await makeScene(old, { recovery: {} });
   const first = await former.take();
@@ -253,6 +253,15 @@ it('starts the binary that matches the archive if Vault and OpenBao are installe
   expect(output, output.stderr).toMatchObject({ code: 0, rows: [{ result: 'restored and read' }] });
 });
 
+it('needs no PATH, which cron and sudo might not set as expected', async () => {
+  const scene = await makeScene(node);
+  await scene.take();
+  const args = [PROGRAM[1], 'drill', '--config', scene.config];
+  const child = spawn(PROGRAM[0], args, { env: { PATH: '/nowhere', HOME: scene.directory } });
+  const [stdout, stderr] = await Promise.all([text(child.stdout), text(child.stderr)]);
+  expect(stdout, stderr).toContain('restored and read');
+});
+
 it('follows a link to the binary, and reports one that does not exist', async () => {
   const link = `/usr/local/bin/linked-${process.pid}`;
   const scene = await makeScene(node, { drill: { server: link } });
@@ -267,8 +276,7 @@ it('follows a link to the binary, and reports one that does not exist', async ()
 });
 
 it('reports which mounts would not work after an upgrade', async () => {
-  const old = await startVault({ binary: await serverBinary(OPENBAO_2_6) });
-  onTestFinished(() => removeVault(old));
+  const old = await vaultForTest({ binary: await serverBinary(OPENBAO_2_6) });
   await old.write('sys/auth/ldap', { type: 'ldap' });
   const scene = await makeScene(old, { drill: { server: await serverBinary(OPENBAO_2_6) } });
   await scene.take();

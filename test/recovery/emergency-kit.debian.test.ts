@@ -5,10 +5,9 @@ import { afterAll, beforeAll, expect, it } from 'vitest';
 import { Secret } from '../../src/base/secret.ts';
 import { verifyArchive } from '../../src/snapshot/archive.ts';
 import { parseKit, replaceKms } from '../../src/snapshot/emergency-kit.ts';
-import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, TESTED_SERVER } from '../servers/binaries.ts';
-import { removeVault, startEmptyVault } from '../servers/vault.ts';
 import { fill } from '../servers/vault-data.ts';
+import { emptyVaultForTest } from '../servers/vault-for-test.ts';
 import { type AutoUnsealed, startAutoUnsealed } from './auto-unsealed.ts';
 import { clusterNameOf, makeScene, mountSecret, restore, type Scene, secretOf } from './scene.ts';
 
@@ -57,8 +56,7 @@ it('opens a later, encrypted snapshot without the KMS, and bootstraps a cluster 
   expect((await scene.call(['--once', '--json', '--config', daemon])).code).toBe(0);
 
   // This host has no access to the KMS.
-  const fresh = await startEmptyVault({ nodeId: 'first' });
-  onTestFinished(() => removeVault(fresh));
+  const fresh = await emptyVaultForTest({ nodeId: 'first' });
   const settings = { local_storage: { path: scene.destination }, identity: { file: identity } };
   const host = await makeScene(Object.assign(fresh, { keys }), settings);
   const call = (command: string, ...args: readonly string[]) =>

@@ -9,6 +9,7 @@ import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, TESTED_SERVER } from '../servers/binaries.ts';
 import { removeVault, startVault } from '../servers/vault.ts';
 import { createToken, rekey } from '../servers/vault-data.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import { clusterNameOf, makeScene, type Output, PROGRAM, type Scene } from './scene.ts';
@@ -289,8 +290,7 @@ describe('recover', () => {
   });
 
   it('changes nothing if it needs sys/raw and the leader has disabled that', async () => {
-    const other = await startVault();
-    onTestFinished(() => removeVault(other));
+    const other = await vaultForTest();
     const scene = await makeScene(other);
     await other.write('sys/mounts/ssh', { type: 'ssh' });
     await scene.take();

@@ -1,13 +1,11 @@
 import { expect, it } from 'vitest';
-import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, serverBinary, VAULT } from '../servers/binaries.ts';
-import { removeVault, startEmptyVault, startVault } from '../servers/vault.ts';
+import { emptyVaultForTest, vaultForTest } from '../servers/vault-for-test.ts';
 import { makeScene } from './scene.ts';
 
 it('migrates a cluster from Vault to OpenBao after a rehearsal, but only with --product', async () => {
   const [vault, openbao] = [await serverBinary(VAULT), await serverBinary(OPENBAO)];
-  const source = await startVault({ binary: vault });
-  onTestFinished(() => removeVault(source));
+  const source = await vaultForTest({ binary: vault });
   await source.write('sys/mounts/app', { type: 'kv', options: { version: '1' } });
   await source.write('app/secret', { value: 'kept' });
   const stored = await makeScene(source, { drill: { server: vault } });
@@ -16,8 +14,7 @@ it('migrates a cluster from Vault to OpenBao after a rehearsal, but only with --
   const rehearsed = await stored.call(rehearsal);
   expect(rehearsed, rehearsed.stderr).toMatchObject({ code: 0, problems: [] });
 
-  const server = await startEmptyVault({ binary: openbao });
-  onTestFinished(() => removeVault(server));
+  const server = await emptyVaultForTest({ binary: openbao });
   const local_storage = { path: stored.destination };
   const host = await makeScene(Object.assign(server, { keys: source.keys }), { local_storage });
   const bootstrap = ['bootstrap', '--json', '--config', host.config];

@@ -4,8 +4,8 @@ import { text } from 'node:stream/consumers';
 import { expect } from 'vitest';
 import { type Passage, pass, startProxy } from '../fakes/proxy.ts';
 import { itConcurrent, onTestFinished } from '../fakes/test-end.ts';
-import { removeVault, startVault } from '../servers/vault.ts';
 import { fill } from '../servers/vault-data.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import {
@@ -22,11 +22,7 @@ import { UploadGate } from './upload-gate.ts';
 
 const MB = 1_000_000;
 
-async function startNode(): Promise<VaultNode> {
-  const node = await startVault({ nodeId: 'first' });
-  onTestFinished(() => removeVault(node));
-  return node;
-}
+const startNode = () => vaultForTest({ nodeId: 'first' });
 
 /** Takes a snapshot of the node, then changes its state. `addr` is the URL for the restore. */
 async function prepare(node: VaultNode, addr: string, settings = {}) {

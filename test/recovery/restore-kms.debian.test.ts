@@ -1,8 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { onTestFinished } from '../fakes/test-end.ts';
-import { removeVault, startEmptyVault } from '../servers/vault.ts';
+import { emptyVaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import { type AutoUnsealed, startAutoUnsealed } from './auto-unsealed.ts';
@@ -44,8 +43,7 @@ it('recognizes the cluster after its KMS key was rotated', async () => {
 it('refuses a snapshot from another cluster with the same KMS key', async () => {
   const { source, sealFile: seal_file } = cluster;
   const extraConfig = await readFile(seal_file, 'utf8');
-  const other = await startEmptyVault({ nodeId: 'first', extraConfig });
-  onTestFinished(() => removeVault(other));
+  const other = await emptyVaultForTest({ nodeId: 'first', extraConfig });
   const { json } = await other.request('PUT', 'sys/init', { recovery_shares: 1, recovery_threshold: 1 });
   other.rootToken = json.root_token as string;
   await isServing(other);

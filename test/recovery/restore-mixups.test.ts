@@ -5,9 +5,9 @@ import { basename, join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import type { Manifest } from '../../src/snapshot/manifest.ts';
 import { buildArchive, initialisedVault } from '../fakes/archive.ts';
-import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, TESTED_SERVER } from '../servers/binaries.ts';
-import { removeVault, startEmptyVault, startVault } from '../servers/vault.ts';
+import { removeVault, startVault } from '../servers/vault.ts';
+import { emptyVaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { makeScene, mountSecret, type Scene, secretOf } from './scene.ts';
 
@@ -81,8 +81,7 @@ async function write({ scene }: TestCluster, name: string, archive: Buffer): Pro
 
 /** Starts another server with this cluster's data and therefore with its ID. */
 async function startClone({ node, scene, file }: TestCluster): Promise<VaultNode> {
-  const clone = await startEmptyVault({ nodeId: 'vault-0' });
-  onTestFinished(() => removeVault(clone));
+  const clone = await emptyVaultForTest({ nodeId: 'vault-0' });
   const host = await makeScene(Object.assign(clone, { keys: node.keys }), {
     local_storage: { path: scene.destination },
   });

@@ -1,8 +1,8 @@
 import { expect } from 'vitest';
 import { type Passage, pass, startProxy } from '../fakes/proxy.ts';
 import { itConcurrent, onTestFinished } from '../fakes/test-end.ts';
-import { removeVault, startVault } from '../servers/vault.ts';
 import { createToken, fill } from '../servers/vault-data.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import {
@@ -20,8 +20,7 @@ import { UploadGate } from './upload-gate.ts';
 const MB = 1_000_000;
 
 async function startNode(): Promise<VaultNode> {
-  const node = await startVault({ nodeId: 'first' });
-  onTestFinished(() => removeVault(node));
+  const node = await vaultForTest({ nodeId: 'first' });
   await mountSecret(node);
   return node;
 }

@@ -1,11 +1,9 @@
 import { expect, it } from 'vitest';
-import { onTestFinished } from '../fakes/test-end.ts';
-import { removeVault, startEmptyVault, startVault } from '../servers/vault.ts';
+import { emptyVaultForTest, vaultForTest } from '../servers/vault-for-test.ts';
 import { makeScene } from './scene.ts';
 
 it('promotes a cold standby, where revoked tokens are valid again until all logins are revoked', async () => {
-  const [old, standby] = await Promise.all([startVault(), startEmptyVault()]);
-  for (const node of [old, standby]) onTestFinished(() => removeVault(node));
+  const [old, standby] = await Promise.all([vaultForTest(), emptyVaultForTest()]);
   await old.write('sys/auth/userpass', { type: 'userpass' });
   await old.write('auth/userpass/users/ada', { password: 'analytical' });
   const { json } = await old.request('POST', 'auth/userpass/login/ada', { password: 'analytical' });

@@ -1,11 +1,11 @@
 import { createCipheriv, randomBytes } from 'node:crypto';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import { Secret } from '../../src/base/secret.ts';
 import type { ArchiveSummary } from '../../src/snapshot/archive.ts';
 import { type Barrier, openBarrier, type SealedArchive } from '../../src/snapshot/barrier.ts';
 import { OPENBAO, TESTED_SERVER } from '../servers/binaries.ts';
-import { removeVault, startVault } from '../servers/vault.ts';
 import { rekey } from '../servers/vault-data.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { verifyArchive } from './verify-archive.ts';
 
@@ -36,8 +36,7 @@ async function takeSnapshot(node: VaultNode): Promise<ArchiveSummary> {
 }
 
 it('reads the cluster ID with the matching unseal keys, even after a rotation and a rekey', async () => {
-  const node = await startVault({ shares: 3, threshold: 2 });
-  onTestFinished(() => removeVault(node));
+  const node = await vaultForTest({ shares: 3, threshold: 2 });
   const { cluster_id: id } = (await node.request('GET', 'sys/health')).json;
   const [a = '', b = '', c = ''] = node.keys;
 

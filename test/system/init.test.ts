@@ -1,17 +1,16 @@
 import { spawnSync } from 'node:child_process';
 import { mkdir, symlink } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import { scratchDirectory } from '../fakes/scratch.ts';
 import { serverBinary, TESTED_SERVER } from '../servers/binaries.ts';
-import { removeVault, startVault } from '../servers/vault.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import { ROOT } from '../unit/source-tree.ts';
 import { run } from './program.ts';
 import { snapshotsIn } from './scene.ts';
 
 it('generates a working configuration with "init" and prints the commands that prepare Vault', async () => {
-  const vault = await startVault();
-  onTestFinished(() => removeVault(vault));
+  const vault = await vaultForTest();
   const directory = await scratchDirectory();
   const bin = join(directory, 'bin');
   await mkdir(bin);

@@ -1,4 +1,5 @@
-import { startOpenSsh } from '../servers/file-servers.ts';
+import { startOpenSsh, startRclone } from '../servers/file-servers.ts';
 import { describeSftp } from './file-server.ts';
 
 describeSftp('OpenSSH', startOpenSsh);
+describeSftp('rclone', startRclone);

@@ -37,7 +37,7 @@ describe('the GitHub workflows', () => {
   });
 
   it.each(WORKFLOWS)("only use GitHub's own actions, pinned by commit: %s", (file) => {
-    const used = Object.values(workflowNamed(file).jobs).flatMap(({ steps }) =>
+    const used = Object.values(workflowNamed(file).jobs).flatMap(({ steps = [] }) =>
       steps.flatMap(({ uses }) => uses ?? []),
     );
     expect(used.filter((action) => !/^actions\/[\w-]+@[0-9a-f]{40}$/.test(action))).toEqual([]);

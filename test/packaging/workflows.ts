@@ -8,7 +8,7 @@ const FOLDER = join(ROOT, '.github/workflows');
 interface Job {
   readonly container?: { readonly image: string };
   readonly strategy?: { readonly matrix: Readonly<Record<string, readonly string[]>> };
-  readonly steps: readonly { readonly name?: string; readonly run?: string; readonly uses?: string }[];
+  readonly steps?: readonly { readonly name?: string; readonly run?: string; readonly uses?: string }[];
 }
 
 export interface Workflow {

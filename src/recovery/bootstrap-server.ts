@@ -42,6 +42,7 @@ export async function bootstrapServer(
   { keys, marker, admit }: BootstrapOptions,
 ): Promise<void> {
   await refuseOtherSeal(server, snapshot);
+  await server.throwIfRemoved();
   const isNew = !existsSync(marker);
   const temporary = await initialize(server, snapshot, marker);
   const isEmpty = () => isStillEmpty(server, temporary);
@@ -57,6 +58,7 @@ export async function bootstrapServer(
     const emptyFor = trackDuration(systemClock);
     const notApplied = () => failure ?? server.fault('restore_failed', 'did not apply the snapshot');
     const isApplied = async () => {
+      await server.throwIfRemoved();
       const status = await server.status();
       const isUnsealingItself = status?.sealed && status.type !== 'shamir';
       const empty = await isEmpty();
@@ -122,6 +124,7 @@ export async function describeProgress(server: RecoveryServer, marker: string): 
   const status = await server.status();
   if (status === undefined) return 'the server does not respond';
   if (!status.initialized) return 'the server is still empty';
+  if (status.removed_from_cluster) return 'the server will not unseal again';
   const temporary = await readTemporaryKeys(marker);
   // The marker is empty until the server has sent its keys, and the upload begins later.
   if (!temporary && existsSync(marker)) return 'the server does not have the snapshot yet';
@@ -135,12 +138,11 @@ async function isStillEmpty(
   server: RecoveryServer,
   { keys, token }: TemporaryKeys,
 ): Promise<boolean | undefined> {
-  await server.refuseRemoved();
   const status = await server.status();
   if (status === undefined || (status.sealed && status.type !== 'shamir')) return undefined;
   const isOpen = !status.sealed || (await server.unseal(keys));
   if (!isOpen) return isOpen;
-  // A standby would forward this request to the cluster of the snapshot.
+  // A standby would forward this request to the source cluster.
   return (await server.isActive()) ? await server.isTokenValid(token) : undefined;
 }
 

@@ -1,4 +1,4 @@
-import { mkdir, readdir, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { stripVTControlCharacters } from 'node:util';
@@ -11,6 +11,7 @@ import { SOME_FACTS } from '../fakes/fake-vault.ts';
 import { scratchDirectory } from '../fakes/scratch.ts';
 import { onTestFinished } from '../fakes/test-end.ts';
 import { type FakeServer, type Reply, startHttpVault } from '../fakes/vault/http-vault.ts';
+import { hourlyButNotNow } from '../servers/wait.ts';
 import { LEADER, ok, SEAL } from '../vault/scene.ts';
 
 const HOUR_MS = 3_600_000;
@@ -66,16 +67,23 @@ interface PutOptions {
   readonly isBare?: boolean;
 }
 
+/** In one step, because a command might be reading the file. */
+async function writeJson(path: string, content: object): Promise<void> {
+  await writeFile(`${path}.new`, JSON.stringify(content), { mode: 0o600 });
+  await rename(`${path}.new`, path);
+}
+
 /** Creates a configuration with local destinations. Vault is unreachable unless `settings` contain an `addr`. */
 export async function aScene({ places = ['local'], settings = {}, each = {} }: SceneOptions = {}) {
   const home = await scratchDirectory();
   const config = join(home, 'snapshot.json');
   const folderOf = (place: string) => join(home, place);
   for (const place of places) await mkdir(join(folderOf(place), 'manifests'), { recursive: true });
+  const frequency = hourlyButNotNow();
   const configure = async (changes: object) => {
     const local_storage = places.map((name) => ({ name, path: folderOf(name), ...each }));
     const all = { addr: 'http://127.0.0.1:1', token: SECRET, spool_path: join(home, 'state'), local_storage };
-    await writeFile(config, JSON.stringify({ ...all, ...settings, ...changes }), { mode: 0o600 });
+    await writeJson(config, { ...all, frequency, ...settings, ...changes });
   };
   await configure({});
   return {
@@ -88,9 +96,9 @@ export async function aScene({ places = ['local'], settings = {}, each = {} }: S
     async configureCluster(name: string, keys: object) {
       const clusters_dir = join(home, 'clusters');
       await mkdir(clusters_dir, { recursive: true });
-      await writeFile(config, JSON.stringify({ clusters_dir, spool_path: join(home, 'state') }));
+      await writeJson(config, { clusters_dir, frequency, spool_path: join(home, 'state') });
       const cluster = { token: SECRET, local_storage: { path: folderOf(name) }, ...keys };
-      await writeFile(join(clusters_dir, `${name}.json`), JSON.stringify(cluster), { mode: 0o600 });
+      await writeJson(join(clusters_dir, `${name}.json`), cluster);
     },
 
     /** Stores a snapshot like another node, at all destinations or only at those in `at`. */

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { type Cluster, startCluster } from '../servers/cluster.ts';
 import { appRole } from '../servers/vault-data.ts';
+import { until } from '../servers/wait.ts';
 import { start } from '../system/program.ts';
 import { expectWhole, makeScene, type Scene } from '../system/scene.ts';
 
@@ -47,7 +48,9 @@ it('follows the leaders of two clusters from another host, even if the configura
   const program = start(['--config', scene.config]);
   for (const name of ['three', 'single']) await program.line(new RegExp(`run done.* cluster=${name}`));
   await three.killLeader();
-  for (let run = 0; run < 2; run++) await program.line(/run done.* cluster=three/);
+  const countRuns = () => program.lines.filter((line) => /run done.* cluster=three/.test(line)).length;
+  const before = countRuns();
+  await until('two runs on the new leader', async () => countRuns() >= before + 2);
   expect(program.lines.filter((line) => / error .*cluster=single/.test(line))).toEqual([]);
   program.signal('SIGTERM');
   expect((await program.ended).code).toBe(0);

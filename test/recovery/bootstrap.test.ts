@@ -60,7 +60,7 @@ itConcurrent('bootstraps an empty server, even after kill -9 at each step', asyn
     return name === undefined ? undefined : await readFile(join(scene.state, name), 'utf8');
   };
   const isSealedAgain = async () => {
-    const { sealed, t } = (await server.request('GET', 'sys/seal-status')).json;
+    const { sealed, t } = await sealStatusOf(server);
     return sealed === true && t === 2;
   };
   const uploading = gate.stopAfter(MB);
@@ -253,37 +253,40 @@ itConcurrent('restores the snapshot even if a script keeps entering the old unse
   onTestFinished(() => proxy.close());
   const { bootstrap } = await hostOf(server, { addr: proxy.address, recovery: {} });
   await expectFilled(server, await bootstrap('--wait'));
+  expect({ interruptions, standbyChecks }).toEqual({ interruptions: [], standbyChecks: 0 });
   expect(forwarded).toEqual([]);
 });
 
 itConcurrent('reports its result even if it cannot clean up, because the disk has failed', async () => {
   const server = await emptyServer();
-  let requests = 0;
+  let responses = 0;
   const proxy = await startProxy(server.address, async (passage) => {
-    // The snapshot was read by now. Nothing below a link to itself can be removed.
-    if (++requests === 2)
-      await rm(scene.state, { recursive: true }).then(() => symlink('state', scene.state));
+    // The snapshot was read by now. A symlink loop makes every removal fail.
+    if (responses === 1) await rm(scene.state, { recursive: true }).then(() => symlink('state', scene.state));
     await pass(passage);
+    responses++;
   });
   onTestFinished(() => proxy.close());
   const { scene, bootstrap } = await hostOf(server, { addr: proxy.address });
   expect(await bootstrap('--dry-run')).toMatchObject({ code: 0, rows: [{ result: 'would be restored' }] });
 });
 
-itConcurrent('stops waiting if the cluster of the snapshot has removed the server', async () => {
-  const server = await emptyServer();
-  let isRemoved = false;
-  const proxy = await startProxy(server.address, async (passage) => {
-    isRemoved ||= isRestore(passage);
-    if (!isRemoved || !passage.path.endsWith('sys/seal-status')) await pass(passage);
-    else await passage.answer(200, {}, '{"initialized":true,"sealed":true,"removed_from_cluster":true}');
+for (const when of ['raft/snapshot-force', 'sys/health'])
+  itConcurrent(`stops waiting if the source cluster has removed the server: after ${when}`, async () => {
+    const server = await emptyServer();
+    let [isSent, isRemoved] = [false, false];
+    const proxy = await startProxy(server.address, async (passage) => {
+      isSent ||= isRestore(passage);
+      isRemoved ||= isSent && passage.path.endsWith(when);
+      if (!isRemoved || !passage.path.endsWith('sys/seal-status')) await pass(passage);
+      else await passage.answer(200, {}, '{"initialized":true,"sealed":true,"removed_from_cluster":true}');
+    });
+    onTestFinished(() => proxy.close());
+    const { bootstrap } = await hostOf(server, { addr: proxy.address, recovery: {} });
+    const { code, stderr } = await bootstrap('--wait');
+    expect(code, stderr).toBe(1);
+    expect(stderr).toMatch(/was removed by the source cluster; .* not unseal again.*\nfix: stop the server/);
   });
-  onTestFinished(() => proxy.close());
-  const { bootstrap } = await hostOf(server, { addr: proxy.address });
-  const { code, stderr } = await bootstrap('--wait');
-  expect(code, stderr).toBe(1);
-  expect(stderr).toMatch(/was removed by the cluster of the snapshot.*\nfix: stop it and empty/);
-});
 
 itConcurrent(
   "needs no keys for a server with the source's auto-unseal, and rejects a server without it",

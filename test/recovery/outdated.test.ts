@@ -4,14 +4,13 @@ import { expect, it } from 'vitest';
 import { aScene, askJson, aVault, nameAt } from '../cli/scene.ts';
 import { FakeS3 } from '../fakes/s3/fake-s3.ts';
 import { onTestFinished } from '../fakes/test-end.ts';
-import { removeVault, startVault } from '../servers/vault.ts';
 import { createToken } from '../servers/vault-data.ts';
+import { vaultForTest } from '../servers/vault-for-test.ts';
 import { ok, SEAL } from '../vault/scene.ts';
 import { clusterNameOf, makeScene, mountSecret, restore, secretOf } from './scene.ts';
 
 it('does not use an outdated snapshot without a confirmation if another node has a newer one', async () => {
-  const node = await startVault();
-  onTestFinished(() => removeVault(node));
+  const node = await vaultForTest();
   await mountSecret(node);
   const canary = 'app/canary';
   const [here, elsewhere, empty] = [

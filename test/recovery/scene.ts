@@ -6,6 +6,7 @@ import { FakeHost } from '../fakes/fake-host.ts';
 import type { Passage } from '../fakes/proxy.ts';
 import { scratchDirectory } from '../fakes/scratch.ts';
 import { OPENBAO, serverBinary, TESTED_SERVER } from '../servers/binaries.ts';
+import { commandsWith } from '../servers/child.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import { ROOT } from '../unit/source-tree.ts';
@@ -145,10 +146,4 @@ export async function expectNothingLeft(state: string): Promise<void> {
   });
 }
 
-export async function serversIn(state: string): Promise<readonly string[]> {
-  const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name));
-  const commands = await Promise.all(
-    pids.map((pid) => readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')),
-  );
-  return commands.filter((command) => command.includes(`${state}/.drill`));
-}
+export const serversIn = (state: string) => commandsWith(`${state}/.drill`);

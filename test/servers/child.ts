@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { chown, open, readFile } from 'node:fs/promises';
+import { chown, open, readdir, readFile } from 'node:fs/promises';
 import { setTimeout as delay } from 'node:timers/promises';
 
 const SETPRIV = ['/usr/bin/setpriv', '/bin/setpriv'].find((path) => existsSync(path));
@@ -113,4 +113,11 @@ export async function findInit({ pid, isRunning }: ServerChild): Promise<string 
   if (!isRunning) throw new Error('it ended at its start');
   if ((await readFile(`/proc/${pid}/comm`, 'utf8')) !== 'unshare\n') return undefined;
   return /^\d+/.exec(await readFile(`/proc/${pid}/task/${pid}/children`, 'utf8'))?.[0];
+}
+
+/** The command lines of all processes whose arguments contain this text. */
+export async function commandsWith(text: string): Promise<readonly string[]> {
+  const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name));
+  const read = (pid: string) => readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '');
+  return (await Promise.all(pids.map(read))).filter((command) => command.includes(text));
 }

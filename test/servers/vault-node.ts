@@ -174,7 +174,8 @@ export class VaultNode {
   /** After its start, a node can be a standby without a leader. Then it is not ready yet. */
   async #isServing(): Promise<boolean> {
     const { status } = await this.request('GET', 'sys/health');
-    if (status !== 429) return status === 200;
+    // After a restore, asking a single node for its leader would connect it to the source cluster.
+    if (status !== 429 || this.settings.env?.VAULT_RAFT_AUTOPILOT_DISABLE) return status === 200;
     const leader = (await this.request('GET', 'sys/leader')).json.leader_address;
     return leader !== '' && leader !== this.address;
   }

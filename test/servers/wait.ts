@@ -30,3 +30,6 @@ export async function until<T>(
   }
   throw new Error(`waited ${timeoutMs / 1000} s for ${what}`, { cause });
 }
+
+/** An hourly schedule that is due in half an hour, so that it never adds a snapshot during a test. */
+export const hourlyButNotNow = () => `${(new Date().getUTCMinutes() + 30) % 60} * * * *`;

@@ -1,12 +1,13 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { describe, expect, it } from 'vitest';
 import { scratchDirectory } from '../fakes/scratch.ts';
 import { cacheDirectory } from '../servers/cache.ts';
+import { commandsWith } from '../servers/child.ts';
 import { until } from '../servers/wait.ts';
 import { ROOT } from '../unit/source-tree.ts';
 import { Terminal } from './terminal.ts';
@@ -18,12 +19,6 @@ const DEMO = [process.execPath, join(ROOT, 'scripts/demo.ts')] as const;
 function start(env: Readonly<Record<string, string>>) {
   const [node, script] = DEMO;
   return spawn(node, [script], { env: { ...process.env, ...env }, stdio: ['ignore', 'pipe', 'pipe'] });
-}
-
-/** Finds the demo's processes, because their arguments contain its directory. */
-function processesOf(folder: string): readonly string[] {
-  const files = readdirSync('/proc').map((name) => `/proc/${name}/cmdline`);
-  return files.filter((file) => existsSync(file) && readFileSync(file, 'utf8').includes(folder));
 }
 
 describe('npm run demo', () => {
@@ -40,7 +35,7 @@ describe('npm run demo', () => {
     terminal.type('\n');
     expect(await terminal.ended).toBe(0);
     expect(readdirSync(TMPDIR)).toEqual([]);
-    expect(processesOf(TMPDIR)).toEqual([]);
+    expect(await commandsWith(TMPDIR)).toEqual([]);
   });
 
   it('stops all its processes and cleans up after Ctrl-C', async () => {
@@ -51,7 +46,7 @@ describe('npm run demo', () => {
     });
     const [code] = await once(child, 'exit');
     expect(code).toBe(130);
-    await until('all processes to be gone', async () => processesOf(TMPDIR).length === 0);
+    await until('all processes to be gone', async () => (await commandsWith(TMPDIR)).length === 0);
     expect(readdirSync(TMPDIR)).toEqual([]);
   });
 

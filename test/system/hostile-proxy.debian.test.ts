@@ -38,16 +38,9 @@ async function expectCleanFailures(faultsIn: (archive: Buffer) => readonly Fault
   await expectTidy(scene, 2);
 }
 
-/**
- * Requests a run until it starts. The previous one might still be ending, or the daemon might have started a
- * retry.
- */
 async function nextRun(daemon: Running, end: RegExp): Promise<string> {
-  for (;;) {
-    daemon.signal('SIGUSR1');
-    const line = await daemon.line(new RegExp(`${end.source}|a run is already in progress`));
-    if (end.test(line)) return line;
-  }
+  daemon.signal('SIGUSR1');
+  return await daemon.line(end);
 }
 
 it('leaves nothing behind if the snapshot is cut off at any position', async () => {

@@ -23,21 +23,20 @@ it.each([
   const [first, second, third] = nodes;
   const isActive = async ({ sh }: (typeof nodes)[number]) =>
     /HA Mode +active/.test((await sh('vault status')).stdout);
-  const findLeader = () =>
-    until('a leader', async () => {
-      for (const node of nodes) if (await isActive(node)) return node;
-      return undefined;
-    });
   await second.must('vault secrets enable pki && vault write pki/root/generate/internal common_name=root');
   const ca = await second.must('vault read -field=certificate pki/cert/ca');
   await second.must('vault operator raft snapshot save /root/old.snap && vault secrets disable pki');
 
-  for (const { must } of [first, third]) await must(enableRaw!.commands);
+  const restart = async ({ must }: typeof first, commands: string) => {
+    await must(commands);
+    await until('the node to serve again', () => must('vault secrets list'));
+  };
+  for (const node of [first, third]) await restart(node, enableRaw!.commands);
   const [stepDown = '', recover = ''] = recoverEngine!.commands.split('\n');
   await second.must(stepDown);
   const leader = await until('another leader', async () => {
-    const one = await findLeader();
-    return one !== second && one;
+    for (const node of [first, third]) if (await isActive(node)) return node;
+    return undefined;
   });
   const { system, address } = leader;
   for (const part of ['bin', 'dist'])
@@ -58,9 +57,8 @@ it.each([
   const [, name] = /Cluster Name +(\S+)/.exec(await leader.must('vault status')) ?? [];
   const output = await leader.must(`${recover} --snapshot /root/old.snap --confirm ${name} 2>&1`);
   expect(output).toMatch(/pki\/ +missing +recovered/);
-  for (const { must } of [leader === first ? third : first, leader]) await must(disableRaw!.commands);
+  for (const node of [leader === first ? third : first, leader]) await restart(node, disableRaw!.commands);
 
-  await findLeader();
   for (const { must } of nodes) {
     expect(await must('vault read -field=certificate pki/cert/ca')).toBe(ca);
     expect((await leader.sh('vault read sys/raw/core/mounts')).code).not.toBe(0);

@@ -1,9 +1,10 @@
+import { hash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { inTime, isFileSystemError } from '../base/file-system.ts';
 import type { Log } from '../base/log.ts';
-import { errorFields } from '../errors.ts';
+import { errorFields, SnapshotError } from '../errors.ts';
 import { type Owner, replaceFile } from '../snapshot/leftover.ts';
 import { toSpoolError } from '../snapshot/spool.ts';
 
@@ -12,6 +13,8 @@ interface Deps {
   readonly owner: Owner;
   readonly log: Log;
 }
+
+const sumOf = (content: object) => hash('sha256', JSON.stringify(content));
 
 /** What this process saves for the next one, as JSON. Snapshots do not depend on it, so nothing here rejects. */
 export class SavedFile {
@@ -27,29 +30,33 @@ export class SavedFile {
     this.#deps = deps;
   }
 
-  /** Undefined if it is missing, damaged or from another version. Then `parse` can throw. */
-  async load<Content>(parse: (json: string) => Content): Promise<Content | undefined> {
+  /** Undefined if it is missing or damaged. Then `parse` can throw. */
+  async load<Saved, Content>(parse: (saved: Saved) => Content): Promise<Content | undefined> {
     const { path, log } = this.#deps;
     let file = '';
     try {
       file = await path();
-      return parse(await inTime(file, () => readFile(file, 'utf8')));
+      const { sum, ...saved } = JSON.parse(await inTime(file, () => readFile(file, 'utf8')));
+      // Version 1.0 saves no checksum.
+      if (sum !== undefined && sum !== sumOf(saved)) throw new Error('wrong checksum');
+      return parse(saved);
     } catch (thrown) {
-      if (isFileSystemError(thrown) && thrown.code !== 'ENOENT') {
-        const fields = { event: 'state_not_loaded', ...errorFields(toSpoolError(thrown, dirname(file))) };
-        log.warn(fields, 'cannot load the state; missing snapshots might go unnoticed');
-      }
+      if (!file || isFileSystemError(thrown, 'ENOENT')) return undefined;
+      const damaged = new SnapshotError('spool_failed', `${file}: is damaged`, { advice: 'do not edit it' });
+      const error = isFileSystemError(thrown) ? toSpoolError(thrown, dirname(file)) : damaged;
+      const fields = { event: 'state_not_loaded', ...errorFields(error) };
+      log.warn(fields, 'cannot load the state; missing snapshots might go unnoticed');
       return undefined;
     }
   }
 
-  async save(content: unknown): Promise<void> {
+  async save(content: object): Promise<void> {
     this.#latest = content;
     this.#last = this.#last.then(() => this.#write(content));
     await this.#last;
   }
 
-  async #write(content: unknown): Promise<void> {
+  async #write(content: object): Promise<void> {
     if (content !== this.#latest) return;
     const { path, owner, log } = this.#deps;
     let file = '';
@@ -57,7 +64,7 @@ export class SavedFile {
       file = await path();
       // Much faster than JSON, because most parts are the same objects as before.
       if (isDeepStrictEqual({ file, content }, this.#written)) return;
-      await replaceFile(file, JSON.stringify(content), owner);
+      await replaceFile(file, JSON.stringify({ ...content, sum: sumOf(content) }), owner);
       this.#written = { file, content };
       this.#hasFailed = false;
     } catch (thrown) {

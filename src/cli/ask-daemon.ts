@@ -31,15 +31,21 @@ export async function askDaemon<Answer>(
   return undefined;
 }
 
-/** On hosts without a daemon, the watcher answers. */
-export async function askDaemonOrWatcher<Answer>(request: Request, work: Work): Promise<Answer> {
+/** On hosts without a daemon, the watcher answers. If there is none either, `doItself` can. */
+export async function askDaemonOrWatcher<Answer>(
+  request: Request,
+  work: Work,
+  doItself?: () => Promise<Answer | undefined>,
+): Promise<Answer> {
   const config = findConfig(work.flags);
   if (config !== CONFIG && !existsSync(config))
     throw new SnapshotError('config_invalid', `${config}: no such file`, {
       advice: 'set the path with --config FILE',
     });
   const answer =
-    (await askDaemon<Answer>(request, work)) ?? (await askDaemon<Answer>(request, work, 'watcher'));
+    (await askDaemon<Answer>(request, work)) ??
+    (await askDaemon<Answer>(request, work, 'watcher')) ??
+    (await doItself?.());
   if (answer) return answer;
   throw new SnapshotError('no_daemon', 'no daemon is running on this host');
 }

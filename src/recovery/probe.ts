@@ -19,12 +19,16 @@ export async function requireIsolation(host: string, closed: readonly HostPort[]
       advice: 'start the server in the network of this command, and use 127.0.0.1',
     });
   const others = closed.filter((one) => !LOOPBACK.test(one.host));
-  const outcomes = await Promise.all(others.map(tryConnect));
-  const reached = others.flatMap((one, at) => (outcomes[at] === 'reached' ? `${one.host}:${one.port}` : []));
+  const outcomes = await Promise.all(others.map((one) => tryConnect(one, CONNECT_MS)));
+  const reached = others.filter((_, at) => ['open', 'refused'].includes(outcomes[at]!));
   if (reached.length > 0)
-    throw new SnapshotError('refused', `drill.server: can reach ${reached.join(', ')}`, {
-      advice: 'block its network access: a copy of the cluster would revoke leases that are still in use',
-    });
+    throw new SnapshotError(
+      'refused',
+      `drill.server: can reach ${reached.map(({ host, port }) => `${host}:${port}`).join(', ')}`,
+      {
+        advice: 'block its network access: a copy of the cluster would revoke leases that are still in use',
+      },
+    );
   if (outcomes.includes('blocked')) return;
   throw new SnapshotError('refused', 'drill.server: cannot verify that it is isolated', {
     advice:
@@ -33,15 +37,15 @@ export async function requireIsolation(host: string, closed: readonly HostPort[]
 }
 
 /** `unknown`: the name did not resolve. A refused connection also proves that the host was reached. */
-async function tryConnect(address: HostPort): Promise<'reached' | 'blocked' | 'unknown'> {
+export async function tryConnect(address: HostPort, limitMs: number) {
   const socket = connect(address);
   try {
-    await once(socket, 'connect', { signal: AbortSignal.timeout(CONNECT_MS) });
-    return 'reached';
+    await once(socket, 'connect', { signal: AbortSignal.timeout(limitMs) });
+    return 'open';
   } catch (error) {
     // A host can have several IP addresses.
     const codes = [error, fieldOf(error, 'errors')].flat().map((one) => fieldOf(one, 'code'));
-    if (codes.includes('ECONNREFUSED')) return 'reached';
+    if (codes.includes('ECONNREFUSED')) return 'refused';
     return fieldOf(error, 'syscall') === 'getaddrinfo' ? 'unknown' : 'blocked';
   } finally {
     socket.on('error', () => undefined).destroy();

@@ -11,6 +11,8 @@ import {
 } from '../../recovery/bootstrap-server.ts';
 import { findCandidates } from '../../recovery/candidates.ts';
 import { type Snapshot, withSnapshot } from '../../recovery/choose.ts';
+import { hostPortOf } from '../../recovery/isolation.ts';
+import { tryConnect } from '../../recovery/probe.ts';
 import { lockRecovery, type Recovery } from '../../recovery/recovery.ts';
 import { RecoveryServer, type SealStatus } from '../../recovery/server.ts';
 import { openBarrier } from '../../snapshot/barrier.ts';
@@ -80,6 +82,7 @@ async function bootstrap(job: Job): Promise<Result> {
     const { keys } = recovery.unseal;
     // Otherwise, wrong keys would only show up after the restore. You can enter missing keys into the server.
     if (type === 'shamir' && keys.length >= threshold) openBarrier(summary, keys);
+    if (!existsSync(marker)) await warnAboutSource(job, snapshot);
     if (flags.dryRun) {
       await refuseOtherSeal(server, snapshot);
       return { rows: [{ ...row, result: 'would be restored' }], problems: [] };
@@ -93,6 +96,21 @@ async function bootstrap(job: Job): Promise<Result> {
     const progress = await describeProgress(server, marker);
     throw error.reworded({ message: `${error.message}; ${progress}` });
   });
+}
+
+/** Lost nodes do not respond, and a recovery should not wait for them. */
+const CONNECT_MS = 2_000;
+
+/** Right after it is unsealed, a clone forwards its clients' requests to the leader in the snapshot, even writes. */
+async function warnAboutSource({ recovery, flags }: Job, { summary }: Snapshot): Promise<void> {
+  const nodes = summary.meta.servers.flatMap(({ address = [] }) => address);
+  const outcomes = await Promise.all(nodes.map((node) => tryConnect(hostPortOf(node), CONNECT_MS)));
+  const running = nodes.filter((_, at) => outcomes[at] === 'open').join(', ');
+  if (!running) return;
+  const advice = "block the new server's connections to the source cluster, and keep clients away from it";
+  recovery.print(`the source cluster still runs at ${running}, and could get writes to the clone: ${advice}`);
+  if (!flags.dryRun && (await recovery.confirm?.('Continue?')) === false)
+    throw new SnapshotError('refused', 'not confirmed', { advice });
 }
 
 function nothingToDo(why: string): Result {

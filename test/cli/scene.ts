@@ -9,7 +9,6 @@ import { type ArchiveOptions, buildArchive } from '../fakes/archive.ts';
 import { FakeHost } from '../fakes/fake-host.ts';
 import { SOME_FACTS } from '../fakes/fake-vault.ts';
 import { scratchDirectory } from '../fakes/scratch.ts';
-import { onTestFinished } from '../fakes/test-end.ts';
 import { type FakeServer, type Reply, startHttpVault } from '../fakes/vault/http-vault.ts';
 import { hourlyButNotNow } from '../servers/wait.ts';
 import { LEADER, ok, SEAL } from '../vault/scene.ts';
@@ -180,7 +179,6 @@ export async function aVault(answers: Answers = {}): Promise<FakeVault> {
     const isSnapshot = path === 'sys/storage/raft/snapshot';
     return answers[path] ?? healthy[path] ?? (isSnapshot ? archive : { status: 404, json: { errors: [] } });
   });
-  onTestFinished(() => server.close());
   const hold = (path: string) => {
     const [asked, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     held.set(path, { asked: asked.resolve, released: released.promise });

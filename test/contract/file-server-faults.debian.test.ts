@@ -54,7 +54,6 @@ describe('OpenSSH, with a faulty disk or network,', () => {
 
   async function openGate(): Promise<{ readonly gate: UploadGate; readonly port: number }> {
     const gate = await UploadGate.open(server.port);
-    onTestFinished(() => gate.close());
     return { gate, port: Number(new URL(gate.address).port) };
   }
 

@@ -1,5 +1,6 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { ignoreMissing } from '../../src/base/file-system.ts';
 import { MANIFEST, type Manifest } from '../../src/snapshot/manifest.ts';
 import { parseFields, readFields } from '../../src/snapshot/manifest-claims.ts';
 import type { Running } from '../system/program.ts';
@@ -22,18 +23,10 @@ export function linesOf(program: Pick<Running, 'lines'>, event?: string): readon
   return event === undefined ? lines : lines.filter((line) => line.event === event);
 }
 
-/** Waits for the next log line with this event. */
-export async function nextLine(program: Running, event: string): Promise<Line> {
-  return JSON.parse(await program.line(new RegExp(`"event":"${event}"`))) as Line;
-}
-
 /** The manifests at a local destination, oldest first. */
 export async function manifestsIn(destination: string): Promise<readonly Manifest[]> {
   const folder = join(destination, 'manifests');
-  const names = await readdir(folder).catch((error: NodeJS.ErrnoException) => {
-    if (error.code === 'ENOENT') return [];
-    throw error;
-  });
+  const names = (await ignoreMissing(readdir(folder))) ?? [];
   const texts = await Promise.all(
     names.filter((name) => name.endsWith('.snap.json')).map((name) => readFile(join(folder, name))),
   );

@@ -5,7 +5,7 @@ import { cp, mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/pr
 import { dirname, join } from 'node:path';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { afterAll, beforeAll, expect } from 'vitest';
-import { pass, startProxy } from '../fakes/proxy.ts';
+import { pass } from '../fakes/proxy.ts';
 import { scratchDirectory } from '../fakes/scratch.ts';
 import { itConcurrent, onTestFinished } from '../fakes/test-end.ts';
 import { removeVault, startVault } from '../servers/vault.ts';
@@ -14,7 +14,7 @@ import { emptyVaultForTest, vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
 import { startAutoUnsealed } from './auto-unsealed.ts';
-import { isRestore, makeScene, type Output, PROGRAM } from './scene.ts';
+import { isRestore, makeScene, type Output, PROGRAM, proxyForTest } from './scene.ts';
 import { UploadGate } from './upload-gate.ts';
 
 const MB = 1_000_000;
@@ -53,7 +53,6 @@ const isInitialized = async (server: VaultNode) => (await sealStatusOf(server)).
 itConcurrent('bootstraps an empty server, even after kill -9 at each step', async () => {
   const server = await emptyServer();
   const gate = await UploadGate.open(server.settings.port);
-  onTestFinished(() => gate.close());
   const { scene, args, bootstrap } = await hostOf(server, { addr: gate.address });
   const marker = async () => {
     const name = (await readdir(scene.state).catch(() => [])).find((one) => /^bootstrap-\w+$/.test(one));
@@ -88,12 +87,11 @@ itConcurrent('keeps the temporary keys while the server does not respond', async
   await server.init(3, 2);
   const temporary = [server.rootToken, ...server.keys].join('\n');
   let asked = 0;
-  const proxy = await startProxy(server.address, async (passage) => {
+  const proxy = await proxyForTest(server.address, async (passage) => {
     // The first response shows that the server is running.
     if (passage.path.endsWith('seal-status') && [2, 3].includes(++asked)) await passage.answer(502);
     else await pass(passage);
   });
-  onTestFinished(() => proxy.close());
   const { scene, bootstrap } = await hostOf(server, { addr: proxy.address });
   const marker = `bootstrap-${hash('sha256', proxy.address).slice(0, 16)}`;
   await mkdir(scene.state, { recursive: true, mode: 0o700 });
@@ -200,6 +198,14 @@ itConcurrent('bootstraps the first new node if "addr" is a service in front of a
   await expectFilled(server, await bootstrap('--peers', server.address));
 });
 
+itConcurrent('asks before it clones a cluster that is still running', async () => {
+  const server = await emptyServer();
+  const { scene, args } = await hostOf(server);
+  const { code, stderr } = await scene.call(args([]), {}, async () => 'n');
+  expect(stderr).toContain(`the source cluster still runs at 127.0.0.1:${source.settings.clusterPort}`);
+  expect({ code, isInitialized: await isInitialized(server) }).toEqual({ code: 5, isInitialized: false });
+});
+
 itConcurrent('rejects wrong unseal keys before it changes the server', async () => {
   const server = await emptyServer();
   const wrong = join(await scratchDirectory(), 'keys');
@@ -234,7 +240,7 @@ itConcurrent('restores the snapshot even if a script keeps entering the old unse
   // After the restore, it is a standby for a moment. If it forwards a request to the source, Vault removes it.
   let standbyChecks = 0;
   const forwarded: string[] = [];
-  const proxy = await startProxy(server.address, async (passage) => {
+  const proxy = await proxyForTest(server.address, async (passage) => {
     const { path, incoming } = passage;
     if (path.endsWith('sys/unseal')) await enterKeys(interruptions.shift() ?? 0);
     if (standbyChecks > 0 && incoming.headers['x-vault-token']) forwarded.push(path);
@@ -250,7 +256,6 @@ itConcurrent('restores the snapshot even if a script keeps entering the old unse
     }
     await passage.giveBack(response);
   });
-  onTestFinished(() => proxy.close());
   const { bootstrap } = await hostOf(server, { addr: proxy.address, recovery: {} });
   await expectFilled(server, await bootstrap('--wait'));
   expect({ interruptions, standbyChecks }).toEqual({ interruptions: [], standbyChecks: 0 });
@@ -260,13 +265,12 @@ itConcurrent('restores the snapshot even if a script keeps entering the old unse
 itConcurrent('reports its result even if it cannot clean up, because the disk has failed', async () => {
   const server = await emptyServer();
   let responses = 0;
-  const proxy = await startProxy(server.address, async (passage) => {
+  const proxy = await proxyForTest(server.address, async (passage) => {
     // The snapshot was read by now. A symlink loop makes every removal fail.
     if (responses === 1) await rm(scene.state, { recursive: true }).then(() => symlink('state', scene.state));
     await pass(passage);
     responses++;
   });
-  onTestFinished(() => proxy.close());
   const { scene, bootstrap } = await hostOf(server, { addr: proxy.address });
   expect(await bootstrap('--dry-run')).toMatchObject({ code: 0, rows: [{ result: 'would be restored' }] });
 });
@@ -275,13 +279,12 @@ for (const when of ['raft/snapshot-force', 'sys/health'])
   itConcurrent(`stops waiting if the source cluster has removed the server: after ${when}`, async () => {
     const server = await emptyServer();
     let [isSent, isRemoved] = [false, false];
-    const proxy = await startProxy(server.address, async (passage) => {
+    const proxy = await proxyForTest(server.address, async (passage) => {
       isSent ||= isRestore(passage);
       isRemoved ||= isSent && passage.path.endsWith(when);
       if (!isRemoved || !passage.path.endsWith('sys/seal-status')) await pass(passage);
       else await passage.answer(200, {}, '{"initialized":true,"sealed":true,"removed_from_cluster":true}');
     });
-    onTestFinished(() => proxy.close());
     const { bootstrap } = await hostOf(server, { addr: proxy.address, recovery: {} });
     const { code, stderr } = await bootstrap('--wait');
     expect(code, stderr).toBe(1);

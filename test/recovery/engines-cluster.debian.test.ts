@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest';
-import { pass, startProxy } from '../fakes/proxy.ts';
+import { pass } from '../fakes/proxy.ts';
 import { onTestFinished } from '../fakes/test-end.ts';
 import { startCluster } from '../servers/cluster.ts';
-import { clusterNameOf, makeScene } from './scene.ts';
+import { clusterNameOf, makeScene, proxyForTest } from './scene.ts';
 
 it('stops a recovery if the leader changes, and then gets the engine to all nodes at once', async () => {
   const cluster = await startCluster(3, { extraConfig: 'raw_storage_endpoint = true', patience: 3 });
@@ -11,11 +11,10 @@ it('stops a recovery if the leader changes, and then gets the engine to all node
   const { rootToken } = cluster;
   await first.write('sys/mounts/ssh', { type: 'ssh' });
   await first.write('ssh/roles/dev', { key_type: 'otp', default_user: 'ada' });
-  const proxy = await startProxy(first.address, async (passage) => {
+  const proxy = await proxyForTest(first.address, async (passage) => {
     if (passage.path.endsWith('/reload/backend')) await cluster.stepDown();
     await pass(passage);
   });
-  onTestFinished(() => proxy.close());
   const scene = await makeScene(first, { addr: proxy.address });
   await scene.take();
   await first.request('DELETE', 'sys/mounts/ssh', undefined, rootToken);

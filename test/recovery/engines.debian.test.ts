@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { pass, startProxy } from '../fakes/proxy.ts';
+import { pass } from '../fakes/proxy.ts';
 import { aKeyPair } from '../fakes/signing-keys.ts';
 import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, TESTED_SERVER } from '../servers/binaries.ts';
@@ -12,7 +12,7 @@ import { createToken, rekey } from '../servers/vault-data.ts';
 import { vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
-import { clusterNameOf, makeScene, type Output, PROGRAM, type Scene } from './scene.ts';
+import { clusterNameOf, makeScene, type Output, PROGRAM, proxyForTest, type Scene } from './scene.ts';
 
 type Data = Record<string, string>;
 
@@ -245,11 +245,10 @@ describe('recover', () => {
   it('shows an incomplete engine under another path if it is killed', async () => {
     let isHeld = true;
     const held = Promise.withResolvers<void>();
-    const proxy = await startProxy(node.address, async (passage) => {
+    const proxy = await proxyForTest(node.address, async (passage) => {
       if (isHeld && passage.method === 'POST' && passage.path.startsWith('/v1/sys/raw/')) held.resolve();
       else await pass(passage);
     });
-    onTestFinished(() => proxy.close());
     const scene = await makeScene(node, { addr: proxy.address });
     await enable('sys/mounts/totp', 'totp');
     for (const name of ['ada', 'zoe']) {

@@ -2,13 +2,21 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { Manifest } from '../../src/snapshot/manifest.ts';
-import { type Passage, pass, startProxy } from '../fakes/proxy.ts';
-import { onTestFinished } from '../fakes/test-end.ts';
+import { type Passage, pass } from '../fakes/proxy.ts';
 import { OPENBAO, TESTED_SERVER } from '../servers/binaries.ts';
 import { type Cluster, startCluster } from '../servers/cluster.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
 import { until } from '../servers/wait.ts';
-import { clusterNameOf, isRestore, makeScene, mountSecret, restore, secretOf, undo } from './scene.ts';
+import {
+  clusterNameOf,
+  isRestore,
+  makeScene,
+  mountSecret,
+  proxyForTest,
+  restore,
+  secretOf,
+  undo,
+} from './scene.ts';
 
 describe('restore with a three-node cluster', () => {
   let cluster: Cluster;
@@ -95,8 +103,7 @@ describe('restore with a three-node cluster', () => {
     const headers = { 'content-type': 'application/json' };
     const answer = (one: Passage) =>
       one.path === '/v1/sys/leader' ? one.answer(200, headers, body) : pass(one);
-    const proxy = await startProxy(standby!.address, answer);
-    onTestFinished(() => proxy.close());
+    const proxy = await proxyForTest(standby!.address, answer);
     const config = join(scene.directory, 'laptop.json');
     await writeFile(config, JSON.stringify({ base: scene.config, addr: proxy.address }));
     const output = await scene.call(['restore', '--json', '--config', config, '--dry-run']);
@@ -110,8 +117,7 @@ describe('restore with a three-node cluster', () => {
       await leader.kill();
       passage.cut();
     };
-    const proxy = await startProxy(leader.address, (one) => (isRestore(one) ? fail(one) : pass(one)));
-    onTestFinished(() => proxy.close());
+    const proxy = await proxyForTest(leader.address, (one) => (isRestore(one) ? fail(one) : pass(one)));
     await leader.write('app/secret', { value: 'before' });
     const scene = await makeScene(leader, { addr: proxy.address });
     await scene.take();

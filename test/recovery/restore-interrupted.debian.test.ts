@@ -2,8 +2,8 @@ import { spawn } from 'node:child_process';
 import { dirname } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { expect } from 'vitest';
-import { type Passage, pass, startProxy } from '../fakes/proxy.ts';
-import { itConcurrent, onTestFinished } from '../fakes/test-end.ts';
+import { type Passage, pass } from '../fakes/proxy.ts';
+import { itConcurrent } from '../fakes/test-end.ts';
 import { fill } from '../servers/vault-data.ts';
 import { vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
@@ -15,6 +15,7 @@ import {
   mountSecret,
   type Output,
   PROGRAM,
+  proxyForTest,
   restore,
   secretOf,
 } from './scene.ts';
@@ -44,7 +45,6 @@ async function begin(node: VaultNode, addr: string, settings = {}) {
 async function beginWithGate(settings = {}) {
   const node = await startNode();
   const gate = await UploadGate.open(node.settings.port);
-  onTestFinished(() => gate.close());
   return { node, gate, restoring: await begin(node, gate.address, settings) };
 }
 
@@ -75,8 +75,7 @@ itConcurrent('reports success if the snapshot was applied but a proxy responds w
     (await passage.forward()).resume();
     passage.outgoing.writeHead(status, { 'content-type': 'text/html' }).end('<html>');
   };
-  const proxy = await startProxy(node.address, (one) => (isRestore(one) ? fail(one) : pass(one)));
-  onTestFinished(() => proxy.close());
+  const proxy = await proxyForTest(node.address, (one) => (isRestore(one) ? fail(one) : pass(one)));
   const restoring = await begin(node, proxy.address);
   for (status of [502, 503, 504]) {
     await node.write('app/secret', { value: 'after' });
@@ -87,8 +86,7 @@ itConcurrent('reports success if the snapshot was applied but a proxy responds w
 itConcurrent('changes nothing if a proxy rejects the snapshot', async () => {
   const node = await startNode();
   const refuse = (passage: Passage) => passage.answer(413, { 'content-type': 'text/html' }, '<html>');
-  const proxy = await startProxy(node.address, (one) => (isRestore(one) ? refuse(one) : pass(one)));
-  onTestFinished(() => proxy.close());
+  const proxy = await proxyForTest(node.address, (one) => (isRestore(one) ? refuse(one) : pass(one)));
   await expectTruth(await (await begin(node, proxy.address))(), node, 'after');
 });
 
@@ -116,7 +114,6 @@ itConcurrent('waits until the operator unseals the restarted node', async () => 
 itConcurrent('shows how to check the result if it is interrupted during the upload', async () => {
   const node = await startNode();
   const gate = await UploadGate.open(node.settings.port);
-  onTestFinished(() => gate.close());
   const { scene, name } = await prepare(node, gate.address);
   const [program, ...own] = PROGRAM;
   const args = [...own, 'restore', '--json', '--config', scene.config, '--confirm', name];

@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
-import { type Passage, pass, startProxy } from '../fakes/proxy.ts';
-import { itConcurrent, onTestFinished } from '../fakes/test-end.ts';
+import { type Passage, pass } from '../fakes/proxy.ts';
+import { itConcurrent } from '../fakes/test-end.ts';
 import { createToken, fill } from '../servers/vault-data.ts';
 import { vaultForTest } from '../servers/vault-for-test.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
@@ -11,6 +11,7 @@ import {
   makeScene,
   mountSecret,
   type Output,
+  proxyForTest,
   restore,
   type Scene,
   secretOf,
@@ -19,14 +20,9 @@ import { UploadGate } from './upload-gate.ts';
 
 const MB = 1_000_000;
 
-async function startNode(): Promise<VaultNode> {
-  const node = await vaultForTest({ nodeId: 'first' });
-  await mountSecret(node);
-  return node;
-}
-
 /** Two hosts with their own state directories and snapshots of one cluster. `addr`: the URL that Bob uses. */
 async function twoHosts(node: VaultNode, addr: string, settings = {}) {
+  await mountSecret(node);
   const ada = await makeScene(node, settings);
   const bob = await makeScene(node, { addr, ...settings });
   const takeWith = async (host: Scene, value: string) => {
@@ -42,11 +38,10 @@ async function twoHosts(node: VaultNode, addr: string, settings = {}) {
 const messagesOf = ({ problems }: Output) => problems.map(({ message }) => message).join('\n');
 
 itConcurrent('fails if its upload is cut off while another host restores the cluster', async () => {
-  const node = await startNode();
+  const node = await vaultForTest();
   // More than fits into the buffers of two sockets, so that a stopped upload is incomplete.
   await fill(node, 12 * MB);
   const gate = await UploadGate.open(node.settings.port);
-  onTestFinished(() => gate.close());
   const { ada, bob, name } = await twoHosts(node, gate.address);
   const isUploading = gate.stopAfter(2 * MB);
   const second = restore(bob, '--confirm', name);
@@ -66,7 +61,7 @@ async function restoreWithCanary(
   engine: 1 | 2,
   meanwhile: (node: VaultNode, ada: Scene, name: string) => Promise<unknown>,
 ) {
-  const node = await startNode();
+  const node = await vaultForTest();
   await node.write('sys/mounts/proof', { type: 'kv', options: { version: `${engine}` } });
   const get = () => node.request('GET', 'proof/metadata/none', undefined, node.rootToken);
   await until('the new mount', async () => (await get()).status === 404);
@@ -76,8 +71,7 @@ async function restoreWithCanary(
     await meanwhile(node, ada, name);
     passage.outgoing.writeHead(502).end();
   };
-  const proxy = await startProxy(node.address, (one) => (isRestore(one) ? restoreFirst(one) : pass(one)));
-  onTestFinished(() => proxy.close());
+  const proxy = await proxyForTest(node.address, (one) => (isRestore(one) ? restoreFirst(one) : pass(one)));
   const canary = { mount: 'proof', path: 'canary', required: true };
   const { ada, bob, name } = await twoHosts(node, proxy.address, { canary });
   // Newer than the snapshot, so only the daemon's login can read the canary.

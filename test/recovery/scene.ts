@@ -3,8 +3,9 @@ import { dirname, join } from 'node:path';
 import { expect } from 'vitest';
 import { run } from '../../src/cli/run.ts';
 import { FakeHost } from '../fakes/fake-host.ts';
-import type { Passage } from '../fakes/proxy.ts';
+import { type Passage, startProxy } from '../fakes/proxy.ts';
 import { scratchDirectory } from '../fakes/scratch.ts';
+import { onTestFinished } from '../fakes/test-end.ts';
 import { OPENBAO, serverBinary, TESTED_SERVER } from '../servers/binaries.ts';
 import { commandsWith } from '../servers/child.ts';
 import type { VaultNode } from '../servers/vault-node.ts';
@@ -107,6 +108,13 @@ export async function makeScene(
 
 export const restore = (scene: Scene, ...args: readonly string[]) =>
   scene.call(['restore', '--json', '--config', scene.config, ...args]);
+
+/** Closes the proxy when the current test ends. */
+export async function proxyForTest(...args: Parameters<typeof startProxy>) {
+  const proxy = await startProxy(...args);
+  onTestFinished(() => proxy.close());
+  return proxy;
+}
 
 /** Whether a request through a proxy uploads a snapshot. */
 export const isRestore = ({ method, path }: Passage) => method === 'POST' && path.includes('raft/snapshot');

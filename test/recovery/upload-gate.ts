@@ -1,5 +1,6 @@
 import { once } from 'node:events';
 import { type AddressInfo, createConnection, createServer, type Server, type Socket } from 'node:net';
+import { onTestFinished } from '../fakes/test-end.ts';
 
 /**
  * A proxy in front of a server that can stop an upload or hold back its response. The limit applies to each
@@ -20,6 +21,7 @@ export class UploadGate {
     this.#port = port;
     this.address = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
     server.on('connection', (socket: Socket) => this.#pass(socket));
+    onTestFinished(() => this.close());
   }
 
   static async open(port: number): Promise<UploadGate> {

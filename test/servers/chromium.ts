@@ -168,10 +168,4 @@ export class BrowserPage {
       features: [{ name: 'prefers-color-scheme', value: scheme }],
     });
   }
-
-  /** The whole page as a PNG. */
-  async screenshot(): Promise<Buffer> {
-    const { data } = await this.send('Page.captureScreenshot', { captureBeyondViewport: true });
-    return Buffer.from(String(data), 'base64');
-  }
 }

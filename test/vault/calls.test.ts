@@ -11,7 +11,6 @@ const CALL = { path: 'sys/x', token: new Secret(TOKEN) };
 
 async function serve(script: Script = () => ({ status: 200, json: {} })): Promise<FakeServer> {
   const server = await startHttpVault(script);
-  onTestFinished(() => server.close());
   return server;
 }
 
@@ -90,7 +89,6 @@ describe('call', () => {
     ['an empty response', ''],
   ])('reports %s as vault_unreachable', async (_, bytes) => {
     const server = await startRawVault((socket) => socket.end(bytes));
-    onTestFinished(() => server.close());
     expect((await failure(connect(server.address).call(CALL, NEVER), TOKEN)).code).toBe('vault_unreachable');
   });
 

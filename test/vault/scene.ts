@@ -115,7 +115,6 @@ export async function answering(
     const custom = scene.answers[request.path];
     return (typeof custom === 'function' ? custom(request) : custom) ?? normal(request);
   });
-  onTestFinished(() => server.close());
   const client = open({ addr: server.address, ...settings }, { clock, log });
   const calls = () =>
     server.requests

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { gzipSync } from 'node:zlib';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { SnapshotError } from '../../src/errors.ts';
 import { ENDINGS, startClosingProxy } from '../fakes/vault/closing-proxy.ts';
 import { startRawVault } from '../fakes/vault/http-vault.ts';
@@ -18,7 +18,6 @@ async function sending(act: (socket: Socket) => void, options: { readonly stallT
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{"standby":false}');
     socket.once('data', () => act(socket));
   });
-  onTestFinished(() => server.close());
   return { server, client: open({ addr: server.address }, options) };
 }
 

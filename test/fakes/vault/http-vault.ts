@@ -7,6 +7,7 @@ import {
 import { createServer as createTls } from 'node:https';
 import { type AddressInfo, createServer as createSocket, type Server, type Socket } from 'node:net';
 import type { SecureContextOptions } from 'node:tls';
+import { onTestFinished } from '../test-end.ts';
 
 export interface Recorded {
   readonly method: string;
@@ -98,10 +99,16 @@ async function listen(server: Server, scheme: 'http' | 'https', requests: Record
   });
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const { port } = server.address() as AddressInfo;
+  const close = async () => {
+    for (const socket of sockets) socket.destroy();
+    await new Promise((resolve) => server.close(resolve));
+  };
+  onTestFinished(close);
   return {
     address: `${scheme}://127.0.0.1:${port}`,
     port,
     requests,
+    close,
     closedConnections: (count) =>
       new Promise((resolve) => {
         notify = () => {
@@ -109,9 +116,5 @@ async function listen(server: Server, scheme: 'http' | 'https', requests: Record
         };
         notify();
       }),
-    close: async () => {
-      for (const socket of sockets) socket.destroy();
-      await new Promise((resolve) => server.close(resolve));
-    },
   };
 }

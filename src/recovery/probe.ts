@@ -20,15 +20,12 @@ export async function requireIsolation(host: string, closed: readonly HostPort[]
     });
   const others = closed.filter((one) => !LOOPBACK.test(one.host));
   const outcomes = await Promise.all(others.map((one) => tryConnect(one, CONNECT_MS)));
-  const reached = others.filter((_, at) => ['open', 'refused'].includes(outcomes[at]!));
+  const isReached = (at: number) => outcomes[at] === 'open' || outcomes[at] === 'refused';
+  const reached = others.flatMap((one, at) => (isReached(at) ? `${one.host}:${one.port}` : []));
   if (reached.length > 0)
-    throw new SnapshotError(
-      'refused',
-      `drill.server: can reach ${reached.map(({ host, port }) => `${host}:${port}`).join(', ')}`,
-      {
-        advice: 'block its network access: a copy of the cluster would revoke leases that are still in use',
-      },
-    );
+    throw new SnapshotError('refused', `drill.server: can reach ${reached.join(', ')}`, {
+      advice: 'block its network access: a copy of the cluster would revoke leases that are still in use',
+    });
   if (outcomes.includes('blocked')) return;
   throw new SnapshotError('refused', 'drill.server: cannot verify that it is isolated', {
     advice:

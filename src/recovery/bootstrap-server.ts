@@ -42,7 +42,7 @@ export async function bootstrapServer(
   { keys, marker, admit }: BootstrapOptions,
 ): Promise<void> {
   await refuseOtherSeal(server, snapshot);
-  await server.throwIfRemoved();
+  server.throwIfRemoved(await server.status());
   const isNew = !existsSync(marker);
   const temporary = await initialize(server, snapshot, marker);
   const isEmpty = () => isStillEmpty(server, temporary);
@@ -58,8 +58,8 @@ export async function bootstrapServer(
     const emptyFor = trackDuration(systemClock);
     const notApplied = () => failure ?? server.fault('restore_failed', 'did not apply the snapshot');
     const isApplied = async () => {
-      await server.throwIfRemoved();
       const status = await server.status();
+      server.throwIfRemoved(status);
       const isUnsealingItself = status?.sealed && status.type !== 'shamir';
       const empty = await isEmpty();
       if (empty === false || isUnsealingItself) return true;

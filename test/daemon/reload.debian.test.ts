@@ -261,5 +261,5 @@ it('takes a snapshot even if the signal arrives as soon as the daemon is ready',
     if (text.includes('is ready')) setImmediate(() => host.send('SIGUSR1'));
   };
   await startDaemon(scene, Object.assign(host, { err: signalWhenReady }));
-  await until('a second snapshot', async () => (await scene.stored()).length >= 2);
+  await until('a second snapshot', async () => (await scene.stored()).length === 2);
 });

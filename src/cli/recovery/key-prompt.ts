@@ -133,5 +133,7 @@ async function guessThreshold(recovery: Recovery, { flags }: CommandContext): Pr
     const { candidates } = await findCandidates({ ...recovery, print: () => undefined }, flags);
     return (await candidates[0]?.readManifests(signal))?.manifest;
   };
-  return (await ignoreFailure(readLatestManifest(), signal))?.seal_threshold || undefined;
+  const manifest = await ignoreFailure(readLatestManifest(), signal);
+  // With auto-unseal, the manifest's threshold is 1, however many recovery keys are needed.
+  return (manifest?.seal_type === 'shamir' && manifest.seal_threshold) || undefined;
 }

@@ -16,12 +16,13 @@ import { HOUR_MS } from '../../base/units.ts';
 import { ignoreFailure, SnapshotError } from '../../errors.ts';
 import type { SealStatus } from '../../vault/api.ts';
 import { connect, parseAddress } from '../../vault/http/server.ts';
+import { thisHost } from '../../vault/leader.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { findCandidates } from '../select/candidates.ts';
 import type { AddTypedKeys } from '../typed-keys.ts';
 import { bootstrapMarkerPath } from './marker.ts';
-import { findPeerByHostname } from './peers.ts';
+import { confirmFirstPeer, findPeerByHostname } from './peers.ts';
 import {
   type BootstrapJob,
   type BootstrapOptions,
@@ -148,16 +149,16 @@ async function explainInitializedServer(
 
 /**
  * Returns why this server should join another node instead of creating the cluster. Returns undefined if this
- * server is the first node in `--peers`, and all other nodes are empty.
+ * server is the first node in `--peers`, and all other nodes are empty. Throws if it is unclear which
+ * node this server is.
  */
 async function findReasonToJoin({ recovery, server, options }: BootstrapJob): Promise<string | undefined> {
   const { host, loaded, print, signal } = recovery;
   const { address } = server;
   const peerUrls = options.peerUrls ?? [address];
   const [firstUrl = '', ...laterUrls] = peerUrls;
-  const ownUrl =
-    peerUrls.find((url) => parseAddress(url).address === address) ??
-    findPeerByHostname(peerUrls, host.hostname);
+  const configuredUrl = peerUrls.find((url) => parseAddress(url).address === address);
+  const ownUrl = configuredUrl ?? findPeerByHostname(peerUrls, host.hostname);
   if (ownUrl === undefined) throw new SnapshotError('usage', `--peers: must contain this server, ${address}`);
   if (ownUrl !== firstUrl) return `${firstUrl} creates the cluster, then this server joins it`;
 
@@ -169,6 +170,8 @@ async function findReasonToJoin({ recovery, server, options }: BootstrapJob): Pr
     const { initialized } = await awaitResponse(peer, options).finally(() => peer.server.close());
     if (initialized) return `${url} is already initialized: join this server to its cluster`;
   }
+  // This check comes last, because the names of new nodes might only resolve once those nodes are running.
+  if (configuredUrl === undefined) await confirmFirstPeer(peerUrls, thisHost, signal);
   return undefined;
 }
 

@@ -4,6 +4,8 @@
 
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import * as api from '../../vault/api.ts';
+import { parseAddress } from '../../vault/http/server.ts';
+import { locateHost, type Network } from '../../vault/leader.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 
 /**
@@ -32,6 +34,28 @@ export function findPeerByHostname(peerUrls: readonly string[], hostname: string
   const [name] = hostname.split('.');
   const urlsWithName = peerUrls.filter((url) => URL.parse(url)?.hostname.split('.')[0] === name);
   return urlsWithName.length === 1 ? urlsWithName[0] : undefined;
+}
+
+/**
+ * Throws unless the first URL resolves to this host, and no other URL does. Call this if only the host's name
+ * suggests that it is the first peer. Another host can have the same name, and would create a second cluster.
+ */
+export async function confirmFirstPeer(
+  [firstUrl = '', ...laterUrls]: readonly string[],
+  network: Network,
+  signal: AbortSignal,
+): Promise<void> {
+  const isThisHost = async (url: string) =>
+    (await locateHost(parseAddress(url).host, network, signal)) !== 'elsewhere';
+  const doubtError = (reason: string) =>
+    new SnapshotError('refused', `--peers: cannot tell whether ${firstUrl} is this server: ${reason}`, {
+      advice: 'set "addr" to the URL that the node on this host has in --peers',
+    });
+
+  if (!(await isThisHost(firstUrl))) throw doubtError('its name does not resolve to this host');
+  // Many hosts resolve their own name to themselves, whatever DNS says. So the first check can pass on two
+  // hosts.
+  for (const url of laterUrls) if (await isThisHost(url)) throw doubtError(`${url} is on this host, too`);
 }
 
 /** Returns why this host's empty node must not create a cluster now, or undefined if it can. */

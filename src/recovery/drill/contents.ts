@@ -10,6 +10,7 @@ import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError } f
 import { verifyArchive } from '../../snapshot/archive/archive.ts';
 import { findSealedNamespace } from '../../snapshot/barrier/sealed-namespaces.ts';
 import { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
+import { NO_CANARY_NOTE } from '../../snapshot/manifest.ts';
 import { KeyListResponse } from '../../vault/api.ts';
 import { type CanaryPath, readCanary, withCanaryNamespace } from '../../vault/canary.ts';
 import { parseResponse } from '../../vault/errors.ts';
@@ -17,7 +18,6 @@ import { isSafeName, requestPath } from '../../vault/http/request-path.ts';
 import type { VaultRequest } from '../../vault/http/server.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
-import { NO_CANARY_NOTE } from '../restore/safety-snapshot.ts';
 import type { Snapshot } from '../select/choose.ts';
 
 /**
@@ -150,6 +150,10 @@ const UNSAFE_NAME_WARNING = {
   message: 'not checked: its name is not safe in a request',
   fix: 'see docs/recover.md#skipped-names',
 };
+const DENIED_TABLE_WARNING = {
+  message: 'its mounts are not checked: the role of the drill cannot list them',
+  fix: 'add "read" on this path to the policy of the role. It applies from the next snapshot',
+};
 const NO_RESPONSE_ADVICE =
   'run the drill again. If this happens again, test the mount in "vault-snapshotd shell"';
 
@@ -206,7 +210,14 @@ async function checkMountTable(
   report: MountReport,
 ): Promise<void> {
   const read = (path: string) => server.call({ path, token, namespace });
-  const table = parseResponse(MountPathsResponse, await read(tablePath), tablePath).data;
+  // A drill without keys logs in with a role. The daemon's role usually cannot list auth methods.
+  const response = await ignoreCodes(read(tablePath), 'vault_denied');
+  if (response === undefined) {
+    report.uncheckedWarnings.push({ subject: `${namespace}${tablePath}`, ...DENIED_TABLE_WARNING });
+    return;
+  }
+
+  const table = parseResponse(MountPathsResponse, response, tablePath).data;
   for (const mount of Object.keys(table)) {
     const path = `${namespace}${prefix}${mount}`;
     if (!isSafeFolder(mount)) {

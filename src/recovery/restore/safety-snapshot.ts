@@ -3,17 +3,25 @@
 
 import { basename } from 'node:path';
 import { retryFor } from '../../base/async/retry.ts';
+import { bestEffort } from '../../base/async/timeout.ts';
 import { joinKey } from '../../base/object-key.ts';
 import { systemClock } from '../../base/time/clock.ts';
 import { MINUTE_MS, WEEK_MS } from '../../base/units.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { recipientsOf } from '../../snapshot/encryption.ts';
-import { type Manifest, makeManifest, toKeepField } from '../../snapshot/manifest.ts';
+import {
+  type Manifest,
+  type MountedEngine,
+  makeManifest,
+  NO_CANARY_NOTE,
+  toKeepField,
+} from '../../snapshot/manifest.ts';
 import { nameSnapshot } from '../../snapshot/name.ts';
 import { type IncomingSnapshot, receive } from '../../snapshot/receive.ts';
 import { signManifest } from '../../snapshot/signature.ts';
 import { storeSnapshot } from '../../storage/snapshots/store-snapshot.ts';
 import { findLeader } from '../../vault/leader.ts';
+import { MountReader } from '../../vault/mount-reader.ts';
 import { readSnapshot } from '../../vault/snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import { type Snapshot, withSnapshot } from '../select/choose.ts';
@@ -24,12 +32,6 @@ export interface SafetySnapshot {
   /** Where the snapshot is stored, in a form that can be shown to the operator. */
   readonly location: string;
 }
-
-/**
- * This note in a manifest tells drills to expect no canary. The canary is a secret that the daemon writes
- * before each snapshot. When `restore` or `recover` takes a snapshot without the daemon, it writes no canary.
- */
-export const NO_CANARY_NOTE = 'no canary: saved by a recovery';
 
 const STORE_RETRY_MS = 5 * MINUTE_MS;
 
@@ -119,6 +121,7 @@ async function saveWithoutDaemon(
   // The new snapshot must have at least the leader's current raft index. Without this check, a load balancer
   // could send the request to a standby, which might return an older state.
   const { appliedIndex: leastIndex } = await findLeader([server], systemClock, signal);
+  const mounts = await readMounts(target);
 
   const takenAt = new Date();
   const name = nameSnapshot(takenAt);
@@ -129,7 +132,7 @@ async function saveWithoutDaemon(
   const open = (readSignal: AbortSignal) =>
     readSnapshot(server.withSingleConnection(), { token, stallTimeoutMs }, readSignal);
   const describe: IncomingSnapshot['describe'] = async (summary, stored) =>
-    await signManifest(makeManifest({ ...stored, ...run }, cluster, summary), signatures);
+    await signManifest(makeManifest({ ...stored, ...run }, cluster, summary, mounts), signatures);
 
   const received = await receive({ name, recipients, leastIndex, open, describe }, spools, signal);
   try {
@@ -145,4 +148,18 @@ async function saveWithoutDaemon(
   } finally {
     await received.close();
   }
+}
+
+/**
+ * Returns the secrets engines of the root namespace, if the token can read them. Without their paths, a later
+ * alert about a mass deletion could only name an engine's UUID.
+ */
+async function readMounts({
+  server,
+  token,
+}: SafetySnapshotRequest['target']): Promise<readonly MountedEngine[]> {
+  const read = (signal: AbortSignal) =>
+    new MountReader(systemClock).read((command) => server.server.run({ ...command, token }, signal), '');
+  const mounts = await bestEffort(read, server.signal);
+  return mounts instanceof SnapshotError ? [] : mounts;
 }

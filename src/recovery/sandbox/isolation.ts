@@ -148,8 +148,10 @@ show() {
 for path in ${readOnlyPaths.map(toShellWord).join(' ')}; do
   show "$path"
 done
-findmnt -Rrno VFS-OPTIONS,TARGET "$PWD/root" | while read -r options target; do
-  [ "$target" = "$PWD/root" ] || mount -o "remount,bind,$options,ro" "$target"
+# findmnt prints real paths, and the state directory of a temporary user of systemd is a symbolic link.
+root=$(pwd -P)/root
+findmnt -Rrno VFS-OPTIONS,TARGET "$root" | while read -r options target; do
+  [ "$target" = "$root" ] || mount -o "remount,bind,$options,ro" "$target"
 done
 show "$data"
 cd root

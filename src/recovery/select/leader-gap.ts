@@ -120,14 +120,16 @@ async function findGapBetween(
   before: Date | undefined,
 ): Promise<SnapshotError | undefined> {
   if (older.isShared && newer.isShared) return undefined;
-  const { node, raft_term: term, raft_nodes: members } = older.manifest;
+  const { node, raft_nodes: members } = older.manifest;
   const nodes = [...new Set([...members, ...newer.manifest.raft_nodes])];
-  // Each raft term has one leader, so another node can only have led if there is a term between the two
-  // snapshots.
-  if (nodes.length < 2 || newer.manifest.raft_term - term < 2) return undefined;
+  if (nodes.length < 2 || !hasTermWithUnknownLeader(older.manifest, newer.manifest)) return undefined;
 
   const previous = await readPreviousSnapshot(recovery, newer);
   if (previous?.name === older.manifest.name) return undefined;
+  // A recovery does not record its snapshot in Vault. So if `older` is such a snapshot and no daemon has
+  // taken one since, `previous` is from before it.
+  const isPreviousOlder = previous !== undefined && new Date(previous.taken_at) < older.takenAt;
+  if (older.manifest.is_saved_by_recovery && isPreviousOlder) return undefined;
   const fromOtherNode = previous && previous.node !== node ? previous : undefined;
 
   // If `--before` is between the two snapshots, only the period from the older snapshot until `--before` has
@@ -140,6 +142,17 @@ async function findGapBetween(
   if (fromOtherNode) return gapError(`${fromOtherNode.node} led`, `on ${fromOtherNode.node}`, older, end);
   const otherNodes = nodes.filter((id) => id !== node).join(', ');
   return gapError(`another node (one of ${otherNodes}) might have led`, 'on the other nodes', older, end);
+}
+
+/**
+ * Whether the period between two snapshots has a raft term in which another node might have led. Each term
+ * has one leader, and a daemon's snapshot shows that its node led in that term. A snapshot that a recovery
+ * has saved does not show this, because a recovery can run on any host.
+ */
+function hasTermWithUnknownLeader(older: ManifestSummary, newer: ManifestSummary): boolean {
+  const firstTerm = older.is_saved_by_recovery ? older.raft_term : older.raft_term + 1;
+  const lastTerm = newer.is_saved_by_recovery ? newer.raft_term : newer.raft_term - 1;
+  return firstTerm <= lastTerm;
 }
 
 /**

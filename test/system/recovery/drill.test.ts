@@ -294,6 +294,15 @@ it('needs no PATH, which cron and sudo might not set as expected', async () => {
   expect(stdout, stderr).toContain('restored and read');
 });
 
+it('works if the state directory is a symbolic link, as it is for the drill timer', async () => {
+  const link = join(await scratchDirectory(), 'link');
+  await symlink(await scratchDirectory(), link);
+  const fixture = await createRecoveryFixture(node, { spool_path: link });
+  await fixture.take();
+  const output = await runDrill(fixture);
+  expect(output, output.stderr).toMatchObject({ code: 0, rows: [{ result: 'restored and read' }] });
+});
+
 it('follows a link to the binary, and reports one that does not exist', async () => {
   const link = `/usr/local/bin/linked-${process.pid}`;
   const fixture = await createRecoveryFixture(node, { drill: { server: link } });

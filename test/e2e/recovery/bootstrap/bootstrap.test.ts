@@ -238,6 +238,26 @@ itConcurrent('does not take another peer with the same short host name for this 
   expect(await isInitialized(server)).toBe(false);
 });
 
+itConcurrent(
+  'refuses to create the cluster if only its host name suggests that it is the first peer',
+  async () => {
+    const server = await startEmptyServer();
+    const { bootstrap } = await prepareHost(server);
+    // The host of the fixture is named vault-0, like the first peer. But its server is really the second
+    // peer.
+    const peers = ['http://vault-0.dc1.invalid:8200', server.address.replace('127.0.0.1', 'localhost')];
+    expect(await bootstrap('--peers', peers.join())).toMatchObject({
+      code: 5,
+      problems: [
+        {
+          message: `--peers: cannot tell whether ${peers[0]} is this server: its name does not resolve to this host`,
+        },
+      ],
+    });
+    expect(await isInitialized(server)).toBe(false);
+  },
+);
+
 itConcurrent('checks the peers of an empty server even if an earlier run has left its marker', async () => {
   const server = await startEmptyServer();
   const { fixture, bootstrap } = await prepareHost(server);

@@ -252,6 +252,7 @@ describe('recover', () => {
     [['secret/db', '--to', 'secret/team/'], '--to: add the name of the secret to secret/team/', ''],
     [['secrte/db'], 'secrte/db: not in a KV or transit engine that your token can use', 'check the path'],
     [['sys/policy/team'], 'sys/policy/team: not in a KV', 'Policies are below sys/policies/acl/'],
+    [['eu/bank/sys/policies/acl/team'], 'not in a KV', 'write sys/policies/acl/team --namespace eu/bank'],
     [['secret/db', '--namespace', 'none'], ...UNKNOWN_NAMESPACE_ERROR],
     [['secret/db', '--before', '2001-02-03T04:05Z'], 'no snapshot found before 2001-02-03 04:05:00Z', ''],
   ])('explains what is wrong with %j', async (args, message, fix) => {

@@ -2,6 +2,8 @@
 // between. These tests check on a three-node cluster that `recover` notices this. The canary, which the
 // daemon writes to Vault before each snapshot, shows which host that was.
 
+import { readdir, readFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import {
   clusterNameOf,
@@ -23,26 +25,29 @@ afterAll(() => cluster?.remove());
 
 const request = async (method: string, path: string) =>
   await (await cluster.leader()).request(method, path, undefined, cluster.rootToken);
+const write = async (path: string, body: object) => await (await cluster.leader()).write(path, body);
 const recover = (host: RecoveryFixture, args: readonly string[], answer?: () => Promise<string>) =>
   host.call(['recover', '--json', '--config', host.config, ...args], {}, answer);
 
-it('names the node that led in between, instead of recovering an outdated value', async () => {
-  // Any node can win an election. So each host has its own disk, and takes a snapshot at the current leader.
+/** Any node can win an election. So each host has its own disk, and takes a snapshot at the current leader. */
+function createHost(hostname: string, canary?: string): Promise<RecoveryFixture> {
   const addr = cluster.nodes.map(({ address }) => address);
-  const createHost = (hostname: string, canary?: string) =>
-    createRecoveryFixture(cluster.nodes[0]!, { canary }, { hostname, addr });
+  return createRecoveryFixture(cluster.nodes[0]!, { canary }, { hostname, addr });
+}
+
+it('names the node that led in between, instead of recovering an outdated value', async () => {
   const firstHost = await createHost('vault-1', 'app/canary');
   const thirdHost = await createHost('vault-3', 'app/canary');
   const withoutCanary = await createHost('vault-1');
   const writePasswords = async (password: string) => {
-    for (const path of ['app/db', 'shop/db']) await (await cluster.leader()).write(path, { password });
+    for (const path of ['app/db', 'shop/db']) await write(path, { password });
   };
   await writePasswords('old');
   const old = await firstHost.take();
   await withoutCanary.take();
   await cluster.stepDown();
   await writePasswords('new');
-  await (await cluster.leader()).write('app/brief', { password: 'new' });
+  await write('app/brief', { password: 'new' });
   await thirdHost.take();
   for (const path of ['app/db', 'app/brief', 'sys/mounts/shop']) await request('DELETE', path);
   await cluster.stepDown();
@@ -90,6 +95,46 @@ it('names the node that led in between, instead of recovering an outdated value'
   });
 });
 
+it('names the node that led while a recovery saved the current state on this host', async () => {
+  const firstHost = await createHost('vault-1', 'app/saved-canary');
+  const thirdHost = await createHost('vault-3', 'app/saved-canary');
+  await write('sys/mounts/saved', { type: 'kv' });
+  await write('saved/db', { password: 'old' });
+  await write('app/saved', { password: 'old' });
+  await firstHost.take();
+  await request('DELETE', 'sys/mounts/saved');
+  await cluster.stepDown();
+  // This stores a snapshot from the new leader's term on the disk of the old leader.
+  const confirmFlags = ['--yes', '--confirm', await clusterNameOf(await cluster.leader())];
+  expect(await recover(firstHost, ['saved/', ...confirmFlags])).toMatchObject({ code: 0 });
+  await write('app/saved', { password: 'new' });
+  await thirdHost.take();
+  await request('DELETE', 'app/saved');
+  await cluster.stepDown();
+  await firstHost.take();
+
+  expect(await recover(firstHost, ['app/saved', '--yes'])).toMatchObject({
+    code: 5,
+    problems: [{ message: expect.stringContaining('might be outdated: vault-3 led between') }],
+  });
+});
+
+it('sees no gap after a snapshot that a recovery has saved, if no other node has taken one since', async () => {
+  const host = await createHost('vault-1', 'app/no-gap-canary');
+  await write('sys/mounts/no-gap', { type: 'kv' });
+  await write('no-gap/db', { password: 'old' });
+  await write('app/no-gap', { password: 'old' });
+  await host.take();
+  await request('DELETE', 'sys/mounts/no-gap');
+  const confirmFlags = ['--yes', '--confirm', await clusterNameOf(await cluster.leader())];
+  expect(await recover(host, ['no-gap/', ...confirmFlags])).toMatchObject({ code: 0 });
+  await request('DELETE', 'app/no-gap');
+  await cluster.stepDown();
+  await host.take();
+
+  expect(await recover(host, ['app/no-gap', '--yes'])).toMatchObject({ code: 0 });
+});
+
 it('waits for the election after a step-down', async () => {
   const leader = await cluster.leader();
   const host = await createRecoveryFixture(leader);
@@ -100,4 +145,23 @@ it('waits for the election after a step-down', async () => {
   await until('the step-down', async () => (await leader.request('GET', 'sys/leader')).json.is_self !== true);
   const done = await recover(host, ['app/election', '--yes']);
   expect(done, done.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
+});
+
+it('records the paths of the engines when it saves the current state without a daemon', async () => {
+  const leader = await cluster.leader();
+  const host = await createRecoveryFixture(leader);
+  await leader.write('sys/mounts/disabled', { type: 'kv' });
+  await leader.write('disabled/db', { password: 'old' });
+  await host.take();
+  await request('DELETE', 'sys/mounts/disabled');
+  await recover(host, ['disabled/', '--yes', '--confirm', await clusterNameOf(leader)]);
+
+  const manifests = join(host.destination, 'manifests');
+  const latest = (await readdir(manifests))
+    .filter((name) => name.endsWith('.snap.json'))
+    .sort()
+    .at(-1)!;
+  const { notes, mounts } = JSON.parse(await readFile(join(manifests, latest), 'utf8'));
+  expect(notes).toEqual(['no canary: saved by a recovery']);
+  expect(Object.values(mounts)).toContain('app/');
 });

@@ -1,0 +1,46 @@
+// Tests the two ways in which `drill` logs in to a restored server with auto-unseal.
+
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { createRecoveryFixture, SOURCE_COMMAND } from '../../../support/fixtures/recovery-fixture.ts';
+import { Terminal } from '../../../support/program/terminal.ts';
+import { appRole } from '../../../support/servers/vault/vault-data.ts';
+import { type AutoUnsealed, startAutoUnsealed } from '../auto-unsealed.ts';
+
+let cluster: AutoUnsealed;
+
+beforeAll(async () => {
+  cluster = await startAutoUnsealed();
+});
+
+afterAll(() => cluster?.remove());
+
+async function prepareHostWithoutKeys(settings: object = {}) {
+  const drill = { seal_file: cluster.sealFile, ...settings };
+  const fixture = await createRecoveryFixture(cluster.source, { drill, recovery: undefined });
+  await fixture.take();
+  return fixture;
+}
+
+it('lets the key holders type several recovery keys', async () => {
+  const { config, directory } = await prepareHostWithoutKeys();
+  const command = [...SOURCE_COMMAND, 'drill', '--config', config, '--keys', '-'];
+  const terminal = new Terminal(command, { PATH: '/usr/sbin:/usr/bin:/bin', HOME: directory });
+  for (const [index, key] of [...cluster.keys.slice(0, 2), ''].entries()) {
+    await terminal.until(`key ${index + 1} `);
+    terminal.type(`${key}\r`);
+  }
+  expect(await terminal.ended, terminal.screen).toBe(0);
+  expect(terminal.screen).toContain('restored and read');
+});
+
+it("passes with a warning if its role cannot list auth methods, like the daemon's role", async () => {
+  const policy = 'path "sys/mounts" { capabilities = ["read"] }';
+  const { roleId, secretId } = await appRole(cluster.source, { policy });
+  const { call, config } = await prepareHostWithoutKeys({ role_id: roleId, secret_id: secretId });
+  const output = await call(['drill', '--json', '--config', config]);
+  expect(output, output.stderr).toMatchObject({
+    code: 0,
+    rows: [{ result: 'restored and read' }],
+    problems: [{ subject: 'sys/auth', message: expect.stringContaining('not checked') }],
+  });
+});

@@ -5,14 +5,14 @@
 
 import * as v from 'valibot';
 import type { Fields } from '../base/fields.ts';
-import { Timestamp } from '../base/schema.ts';
+import { type Parsed, Timestamp } from '../base/schema.ts';
 import { ignoreCodes } from '../errors.ts';
 import { drilledAt, FINDINGS_FILE, snapshotNameOf, takenAt } from '../snapshot/name.ts';
 import { Id, orNull, parseRecord, parseRecordAbout, truncatedList } from '../snapshot/record-fields.ts';
 import type { RecordType } from '../snapshot/signature.ts';
 import type { SnapshotFolder } from '../storage/snapshots/folder.ts';
 import { readSigned, recordKey, UNUSABLE_FILE_CODES } from '../storage/snapshots/signed-files.ts';
-import { type Catalog, newCatalog } from './catalog.ts';
+import { type Catalog, mergeLosses, newCatalog } from './catalog.ts';
 import { LossSchema } from './mass-deletion/losses.ts';
 import type { CatalogMemory } from './memory.ts';
 
@@ -24,7 +24,8 @@ const HoldFileSchema = v.object({
 });
 
 const FindingsFileSchema = v.object({
-  missing: truncatedList(v.object({ name: Id })),
+  /** Version 1.1 deleted the hold file of a missing snapshot, and kept a copy of its contents in `hold`. */
+  missing: truncatedList(v.object({ name: Id, hold: orNull(HoldFileSchema) })),
   missing_drills: truncatedList(Id),
 });
 
@@ -67,19 +68,27 @@ export async function adoptOldFiles(
     if (file === FINDINGS_FILE) {
       // Version 1.1 listed the missing snapshots in this file. That list is only imported before the first
       // catalog is stored (revision 0). After that, only the catalog says what is missing.
-      if (catalog.revision === 0) missing = await readMissing(folder, signal);
+      if (catalog.revision === 0) ({ catalog, missing } = await adoptFindings(folder, catalog, signal));
       catalog = { ...catalog, adopted: [...catalog.adopted, file] };
       continue;
     }
-    const withHold =
+    const changed =
       index < MAX_HOLD_FILES_AT_ONCE ? await adoptHoldFile(folder, file, catalog, signal) : undefined;
-    if (withHold) catalog = withHold;
+    if (changed) catalog = changed;
     else unknownHolds.push(snapshotNameOf(file)!);
   }
   return { memory: { ...remembered, catalog }, missing, unknownHolds };
 }
 
-async function readMissing(folder: SnapshotFolder, signal: AbortSignal): Promise<readonly string[]> {
+/**
+ * Returns the names of the missing files, and a catalog with their holds. Without its hold, retention would
+ * drop a missing snapshot as too old, which would end the alert about it.
+ */
+async function adoptFindings(
+  folder: SnapshotFolder,
+  catalog: Catalog,
+  signal: AbortSignal,
+): Promise<{ readonly catalog: Catalog; readonly missing: readonly string[] }> {
   const findings = await readIfTrusted(
     folder,
     'findings',
@@ -87,9 +96,12 @@ async function readMissing(folder: SnapshotFolder, signal: AbortSignal): Promise
     (fields) => parseRecord(FindingsFileSchema, fields),
     signal,
   );
-  if (!findings) return [];
+  if (!findings) return { catalog, missing: [] };
+  let withHolds = catalog;
+  for (const { name, hold } of findings.missing)
+    if (hold?.name === name && takenAt(name)) withHolds = withHold(withHolds, hold);
   const names = [...findings.missing.map(({ name }) => name), ...findings.missing_drills];
-  return names.filter((name) => takenAt(name) ?? drilledAt(name));
+  return { catalog: withHolds, missing: names.filter((name) => takenAt(name) ?? drilledAt(name)) };
 }
 
 /**
@@ -111,7 +123,11 @@ async function adoptHoldFile(
     signal,
   );
   if (!hold) return undefined;
-  const { until, accepted_at } = hold;
+  return { ...withHold(catalog, hold), adopted: [...catalog.adopted, file] };
+}
+
+function withHold(catalog: Catalog, hold: Parsed<typeof HoldFileSchema>): Catalog {
+  const { name, until, accepted_at } = hold;
   const protections = until ? [{ name, until, reason: 'requested' } as const] : [];
   const losses = accepted_at ? [] : hold.losses.map((loss) => ({ name, ...loss }));
   const isLaterAcceptance = accepted_at !== null && accepted_at > (catalog.deletion_accepted_at ?? '');
@@ -119,8 +135,7 @@ async function adoptHoldFile(
     ...catalog,
     deletion_accepted_at: isLaterAcceptance ? accepted_at : catalog.deletion_accepted_at,
     protections: [...catalog.protections, ...protections],
-    losses: [...catalog.losses, ...losses],
-    adopted: [...catalog.adopted, file],
+    losses: mergeLosses(catalog.losses, losses),
   };
 }
 

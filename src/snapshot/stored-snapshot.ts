@@ -7,7 +7,7 @@ import * as v from 'valibot';
 import { DateString, type Parsed } from '../base/schema.ts';
 import { HOUR_MS, MINUTE_MS } from '../base/units.ts';
 import { SnapshotError } from '../errors.ts';
-import { type Manifest, ManifestSchema } from './manifest.ts';
+import { type Manifest, ManifestSchema, NO_CANARY_NOTE } from './manifest.ts';
 
 /** A manifest without its long parts, because there can be thousands of snapshots. */
 const ManifestSummarySchema = v.object({
@@ -15,6 +15,8 @@ const ManifestSummarySchema = v.object({
     .entries,
   /** The IDs of the raft nodes. A state file from version 1.1 does not have them. */
   raft_nodes: v.optional(v.array(v.string()), []),
+  /** Whether `restore` or `recover` took the snapshot without a daemon, possibly on a standby's host. */
+  is_saved_by_recovery: v.optional(v.literal(true)),
 });
 export type ManifestSummary = Parsed<typeof ManifestSummarySchema>;
 
@@ -80,7 +82,11 @@ export type StoredSnapshot = Parsed<typeof StoredSnapshotSchema>;
 
 export function summarizeManifest(manifest: Manifest): ManifestSummary {
   const { raft_servers, recipients, canary, records, engines, mounts, notes, ...summary } = manifest;
-  return { ...summary, raft_nodes: raft_servers.map(({ id }) => id) };
+  return {
+    ...summary,
+    raft_nodes: raft_servers.map(({ id }) => id),
+    ...(notes.includes(NO_CANARY_NOTE) && { is_saved_by_recovery: true }),
+  };
 }
 
 /** Whether the object was written again after it was last checked. */

@@ -18,7 +18,7 @@ export interface ComparisonRules {
    * purpose.
    */
   readonly restoredAt: string | undefined;
-  /** When someone last accepted a mass deletion. */
+  /** When someone last accepted a mass deletion or a clone. */
   readonly acceptedAt: string | undefined;
   readonly ignoredEngines: readonly string[];
   /**

@@ -1,17 +1,19 @@
-// The steps of a snapshot run before Vault sends the snapshot: write the canary, check that the cluster has
-// the expected ID, and find the destinations that can take the snapshot.
+// The steps of a snapshot run before Vault sends the snapshot: check that the cluster has the expected ID,
+// write the canary, and find the destinations that can take the snapshot.
 
 import { bestEffort } from '../../base/async/timeout.ts';
 import { requireSpace } from '../../base/file-system.ts';
 import { hasCode, meaningOf, SnapshotError } from '../../errors.ts';
-import type { ClusterFacts, Manifest } from '../../snapshot/manifest.ts';
-import { clusterIdOf, isVerifiedRegularSnapshot } from '../../snapshot/stored-snapshot.ts';
+import type { ClusterFacts, Manifest, MountedEngine } from '../../snapshot/manifest.ts';
+import { isVerifiedRegularSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { probe } from '../../storage/probe/probe.ts';
 import { probeName } from '../../storage/probe/probe-files.ts';
 import type { Storage } from '../../storage/storage.ts';
 import { writeSnapshotCanary } from '../canary.ts';
 import type { Destination } from '../cluster.ts';
+import { findMountsBeforeSnapshot } from '../mounts.ts';
 import { type ClusterState, NEVER_RUN } from '../state/cluster-state.ts';
+import { findForeignDestinations, findWrongClusterError } from '../wrong-cluster.ts';
 import { failDelivery, type SnapshotRun } from './deliver.ts';
 
 /** A snapshot is expected to be at most this many times as large as the previous snapshot. */
@@ -23,6 +25,8 @@ export interface PreparedRun {
   readonly facts: ClusterFacts;
   /** What the manifest records about the canary. */
   readonly written: Pick<Manifest, 'canary' | 'notes'>;
+  /** The secrets engines from before the snapshot. It is empty if `mass_deletion.ignore` is not set. */
+  readonly mountsBefore: readonly MountedEngine[];
   /** The likely size of the snapshot, with room to grow. */
   readonly expectedSize: number;
   /**
@@ -34,10 +38,13 @@ export interface PreparedRun {
 export async function prepare(run: SnapshotRun): Promise<PreparedRun> {
   const { cluster, state, wanted, signal } = run;
   const facts = await cluster.vault!.describe(signal);
-  // The canary is written before the checks that can refuse the snapshot, even the check of the cluster ID.
-  // The write tells the standbys that this daemon is alive, so they do not report that it has stopped.
+  // The canary tells a cluster's standbys that their leader's daemon is alive. In the wrong cluster, that
+  // could hide a stopped daemon, so the cluster ID is checked first. All other checks come after the write,
+  // so that the standbys do not report that this daemon has stopped while it reports the real cause.
+  const wrongClusterError = findWrongClusterError(cluster, state, facts.cluster_id);
+  if (wrongClusterError) throw wrongClusterError;
   const written = await writeSnapshotCanary(cluster, signal);
-  const foreign = findForeignDestinations(run, facts);
+  const foreign = findForeignDestinations(cluster, state, facts.cluster_id);
 
   const expectedSize = estimateSnapshotSize(state);
   // With encryption, the spool needs room for two files, because the verifier reads the unencrypted archive.
@@ -60,7 +67,9 @@ export async function prepare(run: SnapshotRun): Promise<PreparedRun> {
     if (error) failDelivery(run, storage, error);
     return error ? [] : [destination];
   });
-  return { facts, written, expectedSize, destinations: (await Promise.all(usable)).flat() };
+  const destinations = (await Promise.all(usable)).flat();
+  const mountsBefore = await findMountsBeforeSnapshot(cluster, facts, signal);
+  return { facts, written, mountsBefore, expectedSize, destinations };
 }
 
 /**
@@ -89,44 +98,6 @@ async function findRefusal(
   };
   const result = await bestEffort(writeProbe, signal);
   return result instanceof SnapshotError && !result.isRetryable ? result : undefined;
-}
-
-/**
- * Returns an error for each destination that only has snapshots from another cluster. It throws instead in
- * two cases, in which "addr" might point to the wrong cluster. First, "cluster.id" is configured and differs
- * from Vault's ID. Second, the destinations have snapshots from another cluster, but none from this cluster.
- */
-function findForeignDestinations(
-  { cluster, state }: SnapshotRun,
-  { cluster_id: id }: ClusterFacts,
-): ReadonlyMap<string, SnapshotError> {
-  if (cluster.id === id) return new Map();
-  if (cluster.id !== undefined)
-    throw new SnapshotError(
-      'refused',
-      `cluster: "addr" points to the cluster ${id}, but "cluster.id" is ${cluster.id}`,
-      { advice: 'correct one of the two keys' },
-    );
-  const foreign = new Map<string, SnapshotError>();
-  let hasOurs = false;
-  for (const { name, snapshots } of state.destinations) {
-    const clusterIds = snapshots.flatMap((snapshot) => clusterIdOf(snapshot) ?? []);
-    if (clusterIds.includes(id)) hasOurs = true;
-    else if (clusterIds[0]) foreign.set(name, otherClusterError(name, id, clusterIds[0]));
-  }
-  const [error] = foreign.values();
-  if (error && !hasOurs) throw error;
-  return foreign;
-}
-
-/**
- * Returns the error for a destination that has the snapshots of another cluster. Either Vault's address
- * (`addr`) or the location of the destination is configured incorrectly.
- */
-export function otherClusterError(destination: string, id: string, otherId: string): SnapshotError {
-  const message = `cluster: "addr" points to the cluster ${id}, but the snapshots at ${destination} are from ${otherId}`;
-  const advice = `correct "addr" or the location of ${destination}. If this cluster has replaced it, set "cluster.id" to ${id}`;
-  return new SnapshotError('refused', message, { advice });
 }
 
 async function findLackOfSpace(

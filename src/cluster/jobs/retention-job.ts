@@ -128,6 +128,8 @@ export async function runRetention(
       if (!catalog || plan.remove.length === 0 || !(await isFull(storage, error, signal))) throw error;
       // The destination is full, so make room for the catalog by deleting first.
       const result = await deleteSnapshots(cluster, destination, planned, signal);
+      // The catalog might still not fit. At least this node then knows that these snapshots are not missing.
+      reporter?.reportDropped(storage.name, result.removed);
       await store(catalog, planned);
       return result;
     }

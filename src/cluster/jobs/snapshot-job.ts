@@ -153,7 +153,7 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
 
 /** Says how to read the snapshot from Vault, and how to make its manifest once it is verified. */
 function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnapshot {
-  const { facts, written } = prepared;
+  const { facts, written, mountsBefore } = prepared;
   const { clock, node, recipients, destinations, vault } = run.cluster;
   // The time is read before the snapshot is requested, so everything that was written to Vault before it is
   // in the snapshot.
@@ -165,7 +165,7 @@ function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnap
     leastIndex: run.state.vault.index,
     open: (readSignal) => vault!.openSnapshot(readSignal),
     async describe(summary, stored) {
-      const mounts = await findMounts(run.cluster, summary, run.signal);
+      const mounts = await findMounts(run.cluster, summary, mountsBefore, run.signal);
       const runFacts = {
         ...written,
         ...stored,

@@ -9,6 +9,7 @@ import { askLeader, repeatAnnouncement, showAlive } from '../canary.ts';
 import type { Cluster, Destination, DestinationListing } from '../cluster.ts';
 import { tickAfter, withDueTimes } from '../due.ts';
 import { logIfBug } from '../jobs/job.ts';
+import { findWrongClusterError } from '../wrong-cluster.ts';
 import {
   type ClusterState,
   type DestinationState,
@@ -67,7 +68,7 @@ export async function refreshState(
     key,
     cluster: name || (vaultStatus.vault.name ?? DEFAULT_CLUSTER_NAME),
   };
-  if (role === 'leader') {
+  if (role === 'leader' && !findWrongClusterError(cluster, base, vaultStatus.vault.id ?? '')) {
     await showAlive(cluster, base, signal);
     await repeatAnnouncement(cluster, base, signal);
   }

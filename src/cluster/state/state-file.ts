@@ -44,6 +44,7 @@ const OldDestinationSchema = v.object({
     'since',
     'listed_at',
     'snapshots',
+    'missing_since',
     'last',
     'scheduled_from',
     'due_at',

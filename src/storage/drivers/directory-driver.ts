@@ -8,7 +8,7 @@ import { NEVER_ABORTED, timedOut, withTimeout } from '../../base/async/timeout.t
 import { hasCode, SnapshotError, throwIfAborted } from '../../errors.ts';
 import { isAbandoned, isLeftover, leftoverName, type Processes } from '../../snapshot/leftover.ts';
 import type { Driver, FileStats, PutOptions } from '../contract.ts';
-import { toStorageError } from '../errors.ts';
+import { existsError, toStorageError } from '../errors.ts';
 
 /** A file or a subdirectory in a directory listing. */
 interface FileEntry {
@@ -111,8 +111,7 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
   async function publish(partialPath: string, targetPath: string, options: PutOptions, signal: AbortSignal) {
     const { replaces = false, skipsExistenceCheck = false } = options;
     const requireFreeName = async () => {
-      if (!replaces && (await statIfExists(targetPath, signal)))
-        throw new SnapshotError('storage_exists', 'already exists');
+      if (!replaces && (await statIfExists(targetPath, signal))) throw existsError();
     };
 
     // On many servers, a rename silently replaces an existing file, so check first that the name is free.

@@ -6,6 +6,7 @@
 // - `session.ts` keeps one token valid, with a *background loop*, which the code calls maintenance.
 // - `login.ts` performs a single login, and `auth-methods.ts` builds its request.
 // - `explain-denial.ts` finds out why Vault has denied a request.
+// - `explain-rejection.ts` says how to recover from a rejected login.
 
 import { createHash } from 'node:crypto';
 import { retryDelayMs } from '../../base/async/retry.ts';
@@ -19,6 +20,7 @@ import { hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../erro
 import * as api from '../api.ts';
 import type { RunCommand, Server, VaultRequest } from '../http/server.ts';
 import { explainDenial } from './explain-denial.ts';
+import { explainRejection } from './explain-rejection.ts';
 import { authenticate, type LoginDeps, readCredentials, type TokenInfo } from './login.ts';
 
 /**
@@ -306,11 +308,13 @@ export class Session {
       this.keepAlive();
       return this.#active;
     } catch (error) {
+      if (!hasCode(error, 'vault_login_failed')) throw error;
+      const rejection = explainRejection(error, settings);
       const attempts = (backoff?.attempts ?? 0) + 1;
       const untilMs = clock.monotonicMs() + (attempts === 1 ? MINUTE_MS : 5 * MINUTE_MS);
-      if (hasCode(error, 'vault_login_failed') && authMethodRulesOf(settings).hasLockout)
-        this.#backoff = { error, credentialsHash, attempts, untilMs };
-      throw error;
+      if (authMethodRulesOf(settings).hasLockout)
+        this.#backoff = { error: rejection, credentialsHash, attempts, untilMs };
+      throw rejection;
     }
   }
 

@@ -26,6 +26,14 @@ async function startProduction(): Promise<VaultNode> {
   return vault;
 }
 
+/** Raises the server's raft term, as a few restarts would. A new clone then has a lower term. */
+async function holdElections(vault: VaultNode): Promise<void> {
+  for (let election = 0; election < 4; election++) {
+    await vault.seal();
+    await vault.unseal();
+  }
+}
+
 /** Writes the server's unseal keys to a file on the host, and returns its path. */
 async function writeKeys(vault: VaultNode, host: ProgramHost): Promise<string> {
   const path = join(host.directory, 'keys');
@@ -55,8 +63,13 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
   /**
    * Production takes three snapshots. Then a clone of the first one takes three, with a higher raft index.
    */
-  async function runClone(nodeId: string, extraSettings: Settings) {
+  async function runClone(
+    nodeId: string,
+    extraSettings: Settings,
+    prepare?: (vault: VaultNode) => Promise<void>,
+  ) {
     const production = await startProduction();
+    await prepare?.(production);
     const directory = await SnapshotDirectory.create();
     const settings = { ...directory.settings(), retain: 3, ...extraSettings };
     const productionHost = await ProgramHost.create(production, settings, 'production');
@@ -66,7 +79,7 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
     await clone.write(SECRET, { value: 'staging' });
     const cloneHost = await ProgramHost.create(clone, settings, 'staging');
     const cloneSnapshots = await cloneHost.takeSnapshots(3);
-    return { production, productionHost, productionSnapshots, cloneSnapshots, directory };
+    return { production, productionHost, productionSnapshots, cloneHost, cloneSnapshots, directory };
   }
 
   for (const { setup, nodeId, settings } of [
@@ -115,6 +128,45 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
         expect.arrayContaining([productionSnapshots[2], next, latest]),
       );
     });
+
+  itConcurrent("deletes none of production's snapshots if only its lower raft term reveals it", async () => {
+    const fixture = await runClone('vault-0', {}, holdElections);
+    const {
+      production,
+      productionHost: host,
+      productionSnapshots,
+      cloneHost,
+      cloneSnapshots,
+      directory,
+    } = fixture;
+
+    expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots]);
+
+    await production.request('DELETE', SECRET, undefined, production.rootToken);
+    const recovered = await host.run('recover', SECRET, '--yes', '--keys', await writeKeys(production, host));
+    expect(JSON.stringify(recovered)).toContain('might be from a clone');
+    expect(await readSecret(production)).toBeUndefined();
+
+    // One return of production could be the end of an abandoned migration, so the alert needs a second one.
+    await host.takeSnapshot();
+    expect(host.alerts).toEqual([]);
+    await cloneHost.takeSnapshot();
+    await host.takeSnapshot();
+    expect(host.alerts).toEqual(['clone']);
+    expect(await directory.snapshots()).toEqual(expect.arrayContaining([...productionSnapshots]));
+  });
+
+  itConcurrent('causes no alert about its own secrets engines after "accept clone"', async () => {
+    const { production, productionHost: host } = await runClone('staging-0', {});
+    await host.takeSnapshot();
+    await host.accept('clone');
+    await host.takeSnapshot();
+    expect(await host.topics()).toEqual([]);
+
+    await production.request('DELETE', 'sys/mounts/app', undefined, production.rootToken);
+    await host.takeSnapshot();
+    expect(await host.topics()).toEqual(['mass_deletion']);
+  });
 });
 
 describe.concurrent('a cluster that was bootstrapped from an older snapshot', () => {
@@ -144,6 +196,25 @@ describe.concurrent('a cluster that was bootstrapped from an older snapshot', ()
     const latest = await host.takeSnapshot();
     expect(await directory.snapshots()).toEqual([lastTwo[1], latest]);
     expect(host.alerts).toEqual([]);
+  });
+});
+
+describe.concurrent('a cluster that was restored to a snapshot from an earlier raft term', () => {
+  itConcurrent('does not look like a clone, because it keeps its own term', async () => {
+    const vault = await startProduction();
+    const directory = await SnapshotDirectory.create();
+    const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 2 });
+    const older = await host.takeSnapshot();
+    await holdElections(vault);
+    await vault.write(SECRET, { value: 'changed' });
+    await host.takeSnapshot();
+
+    await vault.cli(['operator', 'raft', 'snapshot', 'restore', join(directory.path, older)]);
+    await until('the restore to end', async () => Object(await readSecret(vault)).value === 'production');
+    const afterRestore = await host.takeSnapshots(2);
+
+    expect(host.alerts).toEqual([]);
+    expect(await directory.snapshots()).toEqual(afterRestore);
   });
 });
 

@@ -5,6 +5,7 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { SnapshotProxy } from '../../support/fakes/vault/snapshot-proxy.ts';
 import { createRecoveryFixture } from '../../support/fixtures/recovery-fixture.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { OPENBAO, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
@@ -214,6 +215,27 @@ describe('mass_deletion.ignore', () => {
 
     for (const path of paths) await remove(`sys/mounts/${path}`);
     expect(await findLosses()).toEqual(['team/shop/ lost 2 of 2 secrets']);
+  });
+
+  it('leaves out a matching engine that is disabled while a snapshot is being taken', async () => {
+    const { node, configure, takeSnapshot, findLosses, remove, writeSecrets } =
+      await startFixture(USUAL_POLICY);
+    const proxy = await SnapshotProxy.forTest(node.address);
+    await configure({ ...IGNORE, addr: proxy.address });
+    for (const path of ['pr-12', 'shop']) {
+      await node.write(`sys/mounts/${path}`, KV_V2);
+      await writeSecrets(`${path}/data`, 2);
+    }
+
+    const hold = proxy.hold(Number.POSITIVE_INFINITY);
+    const snapshot = takeSnapshot();
+    await hold.reached;
+    for (const path of ['pr-12', 'shop']) await remove(`sys/mounts/${path}`);
+    hold.release();
+    const { log } = await snapshot;
+
+    expect(await findLosses()).toEqual(['shop/ lost 2 of 2 secrets']);
+    expect(log).not.toContain('engine_paths_unknown');
   });
 
   it('is reported by check and in the log if the token cannot read sys/mounts', async () => {

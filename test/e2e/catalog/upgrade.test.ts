@@ -2,6 +2,7 @@
 // snapshot from retention with a separate file, called a hold.
 
 import { describe, expect, it } from 'vitest';
+import { DAY_MS } from '../../../src/base/units.ts';
 import { takenAt } from '../../../src/snapshot/name.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
@@ -59,6 +60,23 @@ describe('an upgrade from version 1.1', () => {
 
     await host.accept('mass-deletion');
     await host.takeSnapshot();
+    expect(await host.problems()).toEqual([]);
+  });
+
+  it('still reports a missing snapshot that was protected, however old it is', async () => {
+    const directory = await SnapshotDirectory.create();
+    const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 1 });
+    const missing = await directory.backdate(await host.takeSnapshot(), DAY_MS);
+    await directory.delete(missing);
+    await host.loseState();
+    const oldDestination = new Version11Destination(directory, undefined);
+    await oldDestination.downgrade();
+    await oldDestination.writeFindings(missing, { until: FAR_FUTURE });
+
+    await host.takeSnapshot();
+    expect(await host.topics()).toEqual(['missing']);
+
+    await host.accept('missing');
     expect(await host.problems()).toEqual([]);
   });
 

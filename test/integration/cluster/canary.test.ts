@@ -8,9 +8,10 @@ import { SnapshotError } from '../../../src/errors.ts';
 import { findProblems } from '../../../src/monitoring/problems/problems.ts';
 import { isReporter } from '../../../src/monitoring/problems/reporter.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
-import { STANDBY } from '../../support/fakes/fake-vault.ts';
+import { EXAMPLE_FACTS, STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
 import {
+  CLUSTER_ID,
   checkNow,
   createClusterFixture,
   destinationOf,
@@ -138,4 +139,22 @@ it("makes a standby alert an hour and a half after the last attempt of the leade
   expect(alerts()).toEqual([
     "no new snapshot since 2026-03-01 12:00:00Z: the leader's daemon has stopped or cannot use Vault",
   ]);
+});
+
+it.each([
+  { evidence: '"cluster.id"', id: CLUSTER_ID },
+  { evidence: 'the stored snapshots', id: undefined },
+])('writes nothing to a Vault that is the wrong cluster according to $evidence', async ({ id }) => {
+  const clock = new FakeClock();
+  const disk = new MemoryStorage({ name: 'disk', kind: 'local', now: () => clock.now() });
+  const leader = await createClusterFixture([destinationOf(disk)], { clock, canary: CANARY, id });
+  await runFor(leader, HOUR_MS / 2);
+  expect(snapshotNamesIn(disk)).toHaveLength(1);
+
+  leader.vault.facts = { ...EXAMPLE_FACTS, cluster_id: 'id-of-staging' };
+  leader.vault.secrets = new Map();
+  await runFor(leader, 3 * HOUR_MS);
+
+  expect(leader.state.jobs.snapshot?.failure).toMatchObject({ code: 'refused' });
+  expect([...leader.vault.secrets.keys()]).toEqual([]);
 });

@@ -72,6 +72,22 @@ describe('the schedule', () => {
     expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00', '15:00']);
   });
 
+  it('is not overdue for a watcher if the leader skips a snapshot that was due as an upload ended', async () => {
+    const clock = new FakeClock('2026-03-01T13:00:00Z');
+    const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+    // The file has this time. The leader was still storing the manifest at 13:00, so it continues at 14:00.
+    addSnapshot(aws, new Date('2026-03-01T12:59:58Z'));
+    const watcher = await createClusterFixture([destinationOf(aws)], { clock, vault: undefined });
+
+    clock.pass(59 * MINUTE_MS);
+    await checkNow(watcher);
+    expect(problemsOf(watcher)).toEqual([]);
+
+    clock.pass(31 * MINUTE_MS);
+    await checkNow(watcher);
+    expect(problemsOf(watcher)).toEqual(['aws snapshots']);
+  });
+
   it('follows a cron expression across a daylight saving change', async () => {
     const clock = new FakeClock('2026-03-28T12:00:00Z');
     const aws = new MemoryStorage();

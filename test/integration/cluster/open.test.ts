@@ -125,6 +125,21 @@ it('keeps its state after two restarts if the first run of a job was canceled', 
   expect((await file.load()).jobs.drill).toMatchObject({ started_at: '', failures: 0 });
 });
 
+it('remembers since when snapshots are missing after an upgrade from version 1.1', async () => {
+  const fixture = await createClusterFixture([destinationOf(new MemoryStorage())]);
+  const path = join(fixture.directory, 'state.json');
+  const owner = { host: 'vault-0', pid: 1, startedMs: 1 };
+  const saved = new SavedFile({ path: async () => path, owner, log: fixture.log });
+  const file = openStateFile(fixture.cluster, '', saved);
+  await file.save(await checkNow(fixture));
+  const { at, state } = JSON.parse(await readFile(path, 'utf8'));
+  const missing = [{ name: 'raft_snapshot-1700000000000000000.snap' }];
+  const destinations = [{ ...state.destinations[0], missing, missing_since: '2023-11-15T08:00:00.000Z' }];
+  await saved.save({ format: 1, fingerprint: '', at, state: { ...state, destinations } });
+
+  expect((await file.load()).destinations).toMatchObject([{ missing_since: '2023-11-15T08:00:00.000Z' }]);
+});
+
 it.each([
   ['', 1],
   ['{"format":2}', 1],

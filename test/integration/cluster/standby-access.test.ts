@@ -43,7 +43,7 @@ it('reports and logs that its credentials for a bucket were revoked', async () =
   failRequestsWith(new SnapshotError('storage_denied', 'access denied'));
   await runFor(fixture, 20 * MINUTE_MS);
   expect(alertsOf(fixture)).toEqual([
-    'attention access: vault-2 could not store snapshots as the leader: access denied',
+    'attention access: vault-2 cannot store snapshots if it becomes the leader: access denied',
   ]);
   expect(fixture.log.of('list_failed')).toMatchObject([{ level: 'warn', fields: { destination: 'aws' } }]);
 });

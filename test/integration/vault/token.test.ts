@@ -207,6 +207,28 @@ describe('a failed login', () => {
       advice: expect.stringContaining(advice),
     });
   });
+
+  const RESTART = 'If you replace a systemd credential, run "systemctl restart vault-snapshotd"';
+  const UNLOCK = 'If valid credentials get status 403, unlock the role';
+
+  it.each([
+    { vault_auth_method: 'approle', origin: 'credential snapshot-secret-id', steps: [RESTART, UNLOCK] },
+    { vault_auth_method: 'approle', origin: 'file /etc/vault.d/secret-id', steps: [UNLOCK] },
+    { vault_auth_method: 'jwt', origin: 'credential jwt', steps: [RESTART] },
+    { vault_auth_method: 'jwt', origin: 'file /run/jwt', steps: [] },
+  ] as const)('has the steps that new credentials need, for $vault_auth_method with the $origin', async ({
+    vault_auth_method,
+    origin,
+    steps,
+  }) => {
+    const secret_id = { ...testSecret('rejected'), origin };
+    const { client } = await createVaultClientFixture(
+      { [`auth/${vault_auth_method}/login`]: INVALID_CREDENTIALS },
+      { ...APPROLE, vault_auth_method, vault_auth_role: 'backup', secret_id },
+    );
+    const { advice } = await expectSnapshotError(downloadSnapshot(client));
+    expect([RESTART, UNLOCK].filter((step) => advice.includes(step))).toEqual(steps);
+  });
 });
 
 describe('a token from the configuration', () => {

@@ -16,6 +16,8 @@ interface SnapshotSpec {
   readonly hour: number;
   /** The raft index. */
   readonly index: number;
+  /** The raft term, which rises with each election. */
+  readonly term?: number;
   /** The raft nodes, with one letter for each node. */
   readonly nodes?: string;
   /** The sequence number, which the daemon keeps in Vault and increases with each snapshot. */
@@ -31,6 +33,7 @@ interface SnapshotSpec {
 function toSnapshot({
   hour,
   index,
+  term = 3,
   nodes = 'a',
   number,
   storedHour = hour,
@@ -41,6 +44,7 @@ function toSnapshot({
     ...EXAMPLE_SUMMARY,
     reason: flags.isSafety ? 'before a restore' : 'schedule',
     raft_index: index,
+    raft_term: term,
     raft_nodes: Array.from(nodes),
     sequence: number ? { numbers: { bucket: number }, is_first: flags.isFirst ?? false } : null,
   } as const;
@@ -77,6 +81,11 @@ function hourly(
   ...specs: readonly (readonly [index: number, nodes: string, number?: number])[]
 ): readonly SnapshotSpec[] {
   return specs.map(([index, nodes, number], hour) => ({ hour, index, nodes, ...(number && { number }) }));
+}
+
+/** Returns one snapshot per hour from the same nodes and without a canary, from `[raft index, raft term]`. */
+function hourlyTerms(...specs: readonly (readonly [index: number, term: number])[]): readonly SnapshotSpec[] {
+  return specs.map(([index, term], hour) => ({ hour, index, term }));
 }
 
 describe('the breaks in a history', () => {
@@ -138,6 +147,62 @@ describe('the breaks in a history', () => {
     [
       'only the canary shows a clone',
       hourly([10, 'a', 7], [50, 'a', 7], [51, 'a', 8], [11, 'a', 8]),
+      ['rolled back', 'clone'],
+    ],
+    ['new leaders are elected', hourlyTerms([10, 3], [20, 4], [30, 9]), []],
+    ['it is bootstrapped from its latest snapshot', hourlyTerms([10, 9], [11, 4], [12, 5]), ['lower term']],
+    [
+      'it is bootstrapped twice, with an election in between',
+      hourlyTerms([10, 5], [11, 4], [12, 5], [13, 4]),
+      ['lower term', 'lower term'],
+    ],
+    [
+      'it is migrated, and the old cluster is started again',
+      hourlyTerms([10, 9], [50, 4], [11, 9]),
+      ['lower term', 'rolled back'],
+    ],
+    [
+      'it is bootstrapped onto new nodes, and the old nodes return',
+      [
+        { hour: 0, index: 10, term: 9, nodes: 'a' },
+        { hour: 1, index: 11, term: 4, nodes: 'b' },
+        { hour: 2, index: 12, term: 10, nodes: 'a' },
+      ],
+      ['other nodes', 'other nodes'],
+    ],
+    [
+      'a clone has a lower raft term and a higher raft index',
+      hourlyTerms([10, 9], [50, 4], [11, 9], [51, 4], [12, 9]),
+      ['lower term', 'rolled back', 'lower term', 'clone'],
+    ],
+    [
+      'a destination only sees a refresh after a day without snapshots, and a bootstrap follows',
+      [
+        { hour: 0, index: 10, number: 2 },
+        { hour: 25, index: 20, number: 1 },
+        { hour: 31, index: 40, number: 8 },
+        { hour: 32, index: 21, number: 2 },
+      ],
+      ['rolled back', 'rolled back'],
+    ],
+    [
+      'a clone has the same nodes, and takes snapshots much more often than the original',
+      [
+        { hour: 0, index: 10, number: 5 },
+        { hour: 13, index: 11, number: 5 },
+        { hour: 23, index: 40, number: 15 },
+        { hour: 24, index: 20, number: 6 },
+      ],
+      ['rolled back', 'clone'],
+    ],
+    [
+      'a clone has a lower raft index, and both take a snapshot every eight hours',
+      [
+        { hour: 0, index: 50 },
+        { hour: 7.5, index: 10 },
+        { hour: 8, index: 51 },
+        { hour: 15.5, index: 11 },
+      ],
       ['rolled back', 'clone'],
     ],
     [

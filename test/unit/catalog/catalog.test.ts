@@ -686,6 +686,18 @@ describe('storing a catalog', () => {
     expect([leader, standby].map(topicsOf)).toEqual([[], []]);
   });
 
+  it('can fail at a full destination without the leader reporting its own deletions as missing', async () => {
+    const { aws, leader } = await createCluster(keepLast(2));
+    await runDaemons([leader], 1.5 * HOUR_MS);
+    const oldest = snapshotNamesIn(aws)[0];
+    aws.step = async (step, key) => {
+      if (step === 'open' && key.includes('/catalog-')) throw new SnapshotError('storage_no_space', 'full');
+    };
+    await runDaemons([leader], 3 * HOUR_MS);
+    expect(snapshotNamesIn(aws)).not.toContain(oldest);
+    expect(topicsOf(leader)).toEqual(['retention']);
+  });
+
   it('deletes nothing if another process has overwritten it right away', async () => {
     const { aws, leader } = await createCluster(keepLast(1));
     await runDaemons([leader], 0.5 * HOUR_MS);
@@ -887,6 +899,23 @@ describe('a clone', () => {
     await runDaemons([leader, standby], HOUR_MS);
     expect(snapshotNamesIn(aws)).toEqual(expect.arrayContaining([...original]));
     expect([leader, standby].map(topicsOf)).toEqual([['clone'], ['clone']]);
+  });
+
+  it('causes no alert about a mass deletion after it was accepted, although it had more secrets', async () => {
+    const { aws, leader, clock } = await createCluster();
+    for (let hour = 0; hour < 2; hour++) {
+      await runDaemons([leader], 70 * MINUTE_MS);
+      addSnapshot(aws, clock.now(), { ...CLONE, records: { 'engine-of-the-clone': 100 } });
+    }
+    await runDaemons([leader], HOUR_MS);
+    expect(topicsOf(leader)).toEqual(['clone']);
+
+    const { loop, stop } = startLoopWithRetention(leader);
+    await clock.advance(MINUTE_MS);
+    await loop.accept('aws', { what: 'clone', confirm: 'all' });
+    await clock.advance(3 * HOUR_MS);
+    await stop();
+    expect(topicsOf(leader)).toEqual([]);
   });
 
   it('cannot make the leader skip its snapshots by being a little earlier', async () => {

@@ -1,4 +1,4 @@
-import { type FileHandle, open, readdir, stat, writeFile } from 'node:fs/promises';
+import { type FileHandle, open, readdir, stat, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
@@ -61,6 +61,16 @@ describe('a spool', () => {
     const synced = spool.sync();
     await vi.advanceTimersByTimeAsync(3 * 80_000);
     await synced;
+  });
+
+  it('closes its file even if it cannot delete it', async () => {
+    const directory = await scratchDirectory();
+    const file = await open(join(directory, 'spool'), 'wx+');
+    // A symlink loop in the path makes the deletion fail.
+    await symlink('loop', join(directory, 'loop'));
+    const spool = new Spool(file, join(directory, 'loop', 'spool'));
+    await expect(spool.remove()).rejects.toMatchObject({ code: 'spool_failed' });
+    expect(file.fd).toBe(-1);
   });
 });
 

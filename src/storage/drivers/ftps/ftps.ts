@@ -14,6 +14,7 @@ import { SnapshotError } from '../../../errors.ts';
 import type { DriverDefinition, FileStats } from '../../contract.ts';
 import { createDirectoryDriver, type FileAccess } from '../directory-driver.ts';
 import { ConnectionPool, parseHostPort, SERVER_KEYS } from '../file-server.ts';
+import { toWholeSeconds } from '../whole-seconds.ts';
 import { FtpsSession, isPermanentError, type ListCommand } from './session.ts';
 
 const keys = {
@@ -143,14 +144,6 @@ const DENIED_MESSAGE = /(permission|access( is)?) denied|not enough privileges/i
 /** Whether the server has responded with "no such file, or permission denied". */
 function isMissingOrDenied(error: unknown): boolean {
   return fieldOf(error, 'code') === 550;
-}
-
-/**
- * Rounds a time down, so that listings and `stat` agree. Some servers report fractions of a second in only
- * one of the two.
- */
-function toWholeSeconds(time: Date): Date {
-  return new Date(Math.floor(time.getTime() / 1_000) * 1_000);
 }
 
 /**

@@ -24,6 +24,7 @@ import { SnapshotError } from '../../../errors.ts';
 import { manifestFolder } from '../../../snapshot/name.ts';
 import { type Spool, SpoolDirectory } from '../../../snapshot/spool.ts';
 import type { Driver, DriverDefinition, DriverDeps, PutOptions } from '../../contract.ts';
+import { existsError } from '../../errors.ts';
 import { changeRestic, EXTRA_FILE, type ResticProgram, readRestic } from './program.ts';
 import { explainArchived } from './rustic-archive.ts';
 import { dialectOf, localDirectoryOf, prepareProgram, RESTIC_KEYS, type ResticSettings } from './settings.ts';
@@ -302,8 +303,4 @@ async function consumeSource(
     if (size <= maxBytes) chunks.push(Buffer.from(chunk));
   }
   return size <= maxBytes && maxBytes > 0 ? Buffer.concat(chunks) : undefined;
-}
-
-function existsError(): SnapshotError {
-  return new SnapshotError('storage_exists', 'already exists');
 }

@@ -16,6 +16,7 @@ import { isObjectKey } from '../../../base/object-key.ts';
 import { ABANDONED_AFTER_MS } from '../../../snapshot/leftover.ts';
 import { isDaemonKey } from '../../../snapshot/name.ts';
 import type { Driver, DriverDefinition, DriverDeps } from '../../contract.ts';
+import { toWholeSeconds } from '../whole-seconds.ts';
 import { BucketClient } from './bucket-client.ts';
 import { BucketLister, type VersionWithHistory } from './bucket-lister.ts';
 import { unquote } from './etag.ts';
@@ -165,9 +166,4 @@ async function openS3(settings: S3Settings, deps: DriverDeps): Promise<Driver> {
 
     close: () => bucket.close(),
   };
-}
-
-/** Rounds a listed time down, so that it agrees with `stat`, which only gets whole seconds. */
-function toWholeSeconds(time: Date | undefined): Date {
-  return new Date(Math.floor(Number(time) / 1_000) * 1_000);
 }

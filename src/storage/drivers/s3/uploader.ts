@@ -16,6 +16,7 @@ import { NEVER_ABORTED, timedOut, withTimeout } from '../../../base/async/timeou
 import type { ObjectKey } from '../../../base/object-key.ts';
 import { hasCode, SnapshotError } from '../../../errors.ts';
 import type { DriverDeps, PutOptions } from '../../contract.ts';
+import { existsError } from '../../errors.ts';
 import {
   createCrc32,
   createMd5,
@@ -485,10 +486,6 @@ interface CopyPlan {
   readonly original: ObjectKey;
   readonly parts: readonly PartRange[];
   readonly method: ChecksumMethod;
-}
-
-function existsError(): SnapshotError {
-  return new SnapshotError('storage_exists', 'already exists');
 }
 
 function chosenChecksumError({ algorithm }: ChecksumMethod): SnapshotError {

@@ -62,15 +62,18 @@ export class Version11Destination {
 
   /** Writes a hold, which is a file that protects one snapshot from retention. */
   async writeHold(name: string, fields: Fields): Promise<void> {
-    const hold = { name, until: null, losses: [], found_at: null, accepted_at: null, ...fields };
-    await this.#write(`${name}.hold.json`, hold);
+    await this.#write(`${name}.hold.json`, describeHold(name, fields));
   }
 
-  /** Writes the file in which version 1.1 records that a snapshot is missing. */
-  async writeFindings(missing: string): Promise<void> {
+  /**
+   * Writes the file in which version 1.1 records that a snapshot is missing. That version deletes the hold of
+   * such a snapshot, and keeps a copy of it here.
+   */
+  async writeFindings(missing: string, holdFields?: Fields): Promise<void> {
+    const hold = holdFields ? describeHold(missing, holdFields) : null;
     await this.#write('findings.json', {
       destination: 'local',
-      missing: [{ ...describeSnapshot(missing), hold: null }],
+      missing: [{ ...describeSnapshot(missing), hold }],
       unexpected: [],
       missing_drills: [],
       accepted_at: null,
@@ -127,6 +130,10 @@ export class Version11Destination {
     const signature = sign(null, Buffer.from(JSON.stringify(fields, sortKeys)), key).toString('base64');
     await this.#directory.writeRecord(file, { ...fields, signature });
   }
+}
+
+function describeHold(name: string, fields: Fields) {
+  return { name, until: null, losses: [], found_at: null, accepted_at: null, ...fields };
 }
 
 function describeSnapshot(name: string) {

@@ -1,0 +1,25 @@
+import { isSystemdCredential } from '../../configuration/local-secrets.ts';
+import { authMethodOf, type LoginSettings } from '../../configuration/login.ts';
+import { meaningOf, type SnapshotError } from '../../errors.ts';
+
+const RESTART_ADVICE = 'If you replace a systemd credential, run "systemctl restart vault-snapshotd"';
+const UNLOCK_ADVICE =
+  'If valid credentials get status 403, unlock the role (docs/troubleshooting.md#create-a-new-secret_id)';
+
+/**
+ * Returns the error of a rejected login, with the steps that new credentials need before they work:
+ *
+ * - systemd only reads a credential when it starts the service, so a reload keeps the old one.
+ * - Vault locks an AppRole after five failed logins, and then also rejects a new secret ID. All nodes share
+ *   the role, so that often happens before an operator has read the alert.
+ */
+export function explainRejection(rejection: SnapshotError, settings: LoginSettings): SnapshotError {
+  // An error with its own advice has another cause, such as a missing auth method.
+  if (rejection.advice !== meaningOf(rejection.code).advice) return rejection;
+
+  const steps = [rejection.advice];
+  const sources = [settings.role_id, settings.secret_id];
+  if (sources.some((source) => source && isSystemdCredential(source))) steps.push(RESTART_ADVICE);
+  if (authMethodOf(settings) === 'approle') steps.push(UNLOCK_ADVICE);
+  return rejection.reworded({ advice: steps.join('. ') });
+}

@@ -30,8 +30,13 @@ export const OpenAlertSchema = v.object({
    * this field.
    */
   reported_failing: v.optional(v.boolean()),
+  /**
+   * When the problem that was last sent began. It can be later than `alert.since`, which never changes. A file
+   * from version 1.1 lacks this field.
+   */
+  reported_since: v.optional(DateString),
 });
-type OpenAlert = Parsed<typeof OpenAlertSchema>;
+export type OpenAlert = Parsed<typeof OpenAlertSchema>;
 
 interface AlertChanges extends Pick<AlertMessage, 'firing' | 'resolved'> {
   /** The alerts that are open once the target has received these changes. */
@@ -83,12 +88,15 @@ export function compareAlerts(
     // An update adds its error code and level to what was reported before. A new alert or a reminder forgets
     // what was reported, and restarts the 24 hours until the next reminder.
     const updated = kind === 'update' ? previous : undefined;
-    const highestCount = Math.max(updated?.reported[alert.code] ?? 0, alert.count ?? 0);
+    // The count of an earlier loss says nothing about a later loss.
+    const reportedCount = updated && !isLaterLoss(current, updated) ? updated.reported[alert.code] : 0;
+    const highestCount = Math.max(reportedCount ?? 0, alert.count ?? 0);
     stillOpen.set(localKeyOf(current), {
       alert,
       reminded_at: updated?.reminded_at ?? now.toISOString(),
       reported: { ...updated?.reported, [alert.code]: highestCount },
       reported_failing: alert.level === 'failing' || (updated !== undefined && wasReportedAsFailing(updated)),
+      reported_since: current.since,
     });
   }
 
@@ -164,20 +172,30 @@ function hasCleanedUp({ jobs: { cleanup } }: ClusterState, destination = ''): bo
 
 /**
  * Decides whether a firing alert has to be sent, and as what. An update is only sent for something that was
- * not reported since the last reminder: another error code, a higher count, or the level `failing`. So a
- * cause or a level that comes and goes is only reported once a day.
+ * not reported since the last reminder: another error code, a higher count, a later loss, or the level
+ * `failing`. So a cause or a level that comes and goes is only reported once a day.
  */
 function chooseNoticeKind(
-  { code, level, count = 0 }: Alert,
+  current: Alert,
   previous: OpenAlert | undefined,
   now: Date,
 ): Exclude<Notice['kind'], 'resolved'> | 'unchanged' {
+  const { code, level, count = 0 } = current;
   if (!previous) return 'new';
   // The difference is negative if the clock was set back.
   if (Math.abs(now.getTime() - Date.parse(previous.reminded_at)) >= DAY_MS) return 'reminder';
   if (level === 'failing' && !wasReportedAsFailing(previous)) return 'update';
+  if (isLaterLoss(current, previous)) return 'update';
   const reportedCount = previous.reported[code];
   return reportedCount === undefined || count > reportedCount ? 'update' : 'unchanged';
+}
+
+/**
+ * Whether an alert that counts losses is about a later loss than the one that was sent. The count alone
+ * misses this if the old loss was accepted and a new one appeared between two checks, as with `--once`.
+ */
+function isLaterLoss({ count, since }: Alert, { reported_since, alert }: OpenAlert): boolean {
+  return count !== undefined && since > (reported_since ?? alert.since);
 }
 
 function wasReportedAsFailing({ reported_failing, alert }: OpenAlert): boolean {

@@ -28,11 +28,15 @@ import type { LeftoverOwner } from '../../snapshot/leftover.ts';
 import { sentenceOf } from '../problems/problem.ts';
 import { reportsForCluster } from '../problems/reporter.ts';
 import { type ClusterAlerts, findAlerts, localKeyOf } from './cluster-alerts.ts';
-import { compareAlerts, OpenAlertSchema } from './compare-alerts.ts';
+import { compareAlerts, type OpenAlert, OpenAlertSchema } from './compare-alerts.ts';
 import type { Alert, AlertMessage } from './message.ts';
 
 interface Receiver<Message> {
-  /** Identifies the receiver in the file with the sent alerts. */
+  /**
+   * Identifies the receiver in the file with the sent alerts. Several targets can have the same ID if they
+   * are for different clusters. They then share the saved alerts, so an alert stays open if a reload moves
+   * its cluster from one of those targets to another.
+   */
   readonly id: string;
   /**
    * The configuration key of the receiver, such as `notify.webhook`. Logs and errors show this name instead
@@ -103,8 +107,8 @@ interface NotifierDeps {
 export class Notifier {
   readonly #deps: Required<NotifierDeps>;
   readonly #file: SavedFile;
-  /** The failed deliveries, by the ID of the receiver. */
-  readonly #failures = new Map<string, FailedDelivery>();
+  /** The failed deliveries, by receiver. */
+  readonly #failures = new Map<Receiver<never>, FailedDelivery>();
   #receivers: Receivers;
   #openAlerts: OpenAlerts | undefined;
   /**
@@ -169,21 +173,28 @@ export class Notifier {
     const isConfirmed = (alert: Alert) => isOnce || this.#previousAlertKeys.has(localKeyOf(alert));
     const confirmed = clusters.map((cluster) => ({ ...cluster, toSend: cluster.toSend.filter(isConfirmed) }));
 
-    const sendAlerts = async (target: AlertTarget) => {
-      const subscribed = confirmed.filter(({ state }) => isSubscribed(target, state));
-      const { firing, resolved, stillOpen } = compareAlerts(
-        subscribed,
-        openAlerts[target.id] ?? [],
-        now,
-        areAllClustersKnown,
-      );
+    // Sends what has changed to one target, and returns the alerts that are open there afterwards.
+    const sendAlerts = async (target: AlertTarget, itsClusters: ClusterAlerts[], wasOpen: OpenAlert[]) => {
+      const { firing, resolved, stillOpen } = compareAlerts(itsClusters, wasOpen, now, areAllClustersKnown);
       const message = { at: now.toISOString(), node: this.#deps.owner.host, firing, resolved };
       const hasChanges = firing.length + resolved.length > 0;
-      if (!hasChanges || (await this.#deliver(target, message, now))) openAlerts[target.id] = stillOpen;
+      return !hasChanges || (await this.#deliver(target, message, now)) ? stillOpen : wasOpen;
+    };
+    const sendToTargetsWithId = async (id: string, targetsWithId: readonly AlertTarget[]) => {
+      const clustersOf = Map.groupBy(confirmed, ({ state }) => selectTarget(targetsWithId, state.key));
+      // If no target has the cluster of an open alert anymore, the first target closes that alert.
+      const openAlertsOf = Map.groupBy(
+        openAlerts[id] ?? [],
+        ({ alert }) => selectTarget(targetsWithId, alert.key) ?? targetsWithId[0],
+      );
+      const sending = targetsWithId.map((target) =>
+        sendAlerts(target, clustersOf.get(target) ?? [], openAlertsOf.get(target) ?? []),
+      );
+      openAlerts[id] = (await Promise.all(sending)).flat();
     };
     const { targets, heartbeats } = this.#receivers;
     await Promise.all([
-      ...targets.map(sendAlerts),
+      ...[...groupById(targets)].map(([id, targetsWithId]) => sendToTargetsWithId(id, targetsWithId)),
       ...heartbeats.map((heartbeat) => this.#sendHeartbeat(heartbeat, clusters, now)),
     ]);
 
@@ -198,8 +209,12 @@ export class Notifier {
    */
   withDeliveryFailure(state: ClusterState): ClusterState {
     const { targets, heartbeats } = this.#receivers;
-    const subscribed = [...targets, ...heartbeats].filter((receiver) => isSubscribed(receiver, state));
-    const [failed] = subscribed.flatMap(({ id }) => this.#failures.get(id) ?? []);
+    const subscribed = (receiver: AlertTarget | Heartbeat) => isSubscribed(receiver, state);
+    const selected = [...groupById(targets.filter(subscribed)).values()].flatMap(
+      (targetsWithId) => selectTarget(targetsWithId, state.key) ?? [],
+    );
+    const receivers = [...selected, ...heartbeats.filter(subscribed)];
+    const [failed] = receivers.flatMap((receiver) => this.#failures.get(receiver) ?? []);
     if (failed === undefined) return state;
     return { ...state, jobs: { ...state.jobs, notify: failed.job } };
   }
@@ -216,13 +231,13 @@ export class Notifier {
    * Resolves with whether the message was received.
    */
   async #deliver<Message>(receiver: Receiver<Message>, message: Message, now: Date): Promise<boolean> {
-    const { id, name } = receiver;
+    const { name } = receiver;
     const { log, clock } = this.#deps;
-    const previous = this.#failures.get(id);
+    const previous = this.#failures.get(receiver);
     if (previous && clock.monotonicMs() < previous.retryAtMs) return false;
     try {
       await receiver.send(message);
-      this.#failures.delete(id);
+      this.#failures.delete(receiver);
       return true;
     } catch (thrown) {
       const error = toSnapshotError(thrown);
@@ -232,7 +247,7 @@ export class Notifier {
       const namedError = error.reworded({ message: `${name}: ${error.message}` });
       if (previous === undefined)
         log.warn({ event: 'alert_failed', target: name, err: error }, 'cannot deliver an alert');
-      this.#failures.set(id, {
+      this.#failures.set(receiver, {
         job: failedJob(toFailure(namedError, now, previous?.job.failure), failureCount),
         retryAtMs,
       });
@@ -244,6 +259,21 @@ export class Notifier {
 /** Whether the cluster was checked since the process started. Until then, `at` is the year 1970. */
 function wasChecked(state: ClusterState): boolean {
   return Date.parse(state.at) > 0;
+}
+
+function groupById(targets: readonly AlertTarget[]): ReadonlyMap<string, readonly AlertTarget[]> {
+  return Map.groupBy(targets, ({ id }) => id);
+}
+
+/**
+ * Selects the one target that gets the alerts of a cluster, from targets with the same ID. A target that
+ * lists the cluster comes before a target for all clusters.
+ */
+function selectTarget(targetsWithId: readonly AlertTarget[], key: string): AlertTarget | undefined {
+  return (
+    targetsWithId.find(({ clusters }) => clusters?.has(key)) ??
+    targetsWithId.find(({ clusters }) => !clusters)
+  );
 }
 
 function isSubscribed({ clusters }: Pick<AlertTarget, 'clusters'>, { key }: ClusterState): boolean {

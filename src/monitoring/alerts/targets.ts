@@ -24,49 +24,100 @@ export interface NotificationSettings {
 
 const REQUEST_TIMEOUT_MS = 10_000;
 
+/** A webhook or a mail server, as one cluster has configured it. */
+interface ClusterTarget extends Pick<AlertTarget, 'id' | 'name' | 'send'> {
+  /**
+   * A hash of a webhook's format and headers. It is not part of the ID, because the open alerts are saved by
+   * ID, and must survive the rotation of a token in a header.
+   */
+  readonly variant: string;
+}
+
 /**
  * Creates the receivers of all clusters. Clusters with the same webhook or email settings share a target, so
- * one message can be about several clusters.
+ * one message can be about several clusters. If their webhooks only differ in the format or the headers, the
+ * clusters get separate targets with the same ID.
  */
 export async function createReceivers(
   clusterSettings: readonly NotificationSettings[],
   log: Log,
 ): Promise<Receivers> {
-  const targets = new Map<string, AlertTarget & { readonly clusters: Set<string> }>();
-  for (const settings of clusterSettings) {
-    const { cluster, values } = settings;
-    // Adds the cluster to the target for this `account`, and creates that target if necessary. The account is
-    // the URL and the secret of a webhook, or the server and the addresses of an email. The target's ID only
-    // contains a hash of the account, because IDs are saved to a file.
-    const addTarget = (name: string, account: readonly unknown[], send: AlertTarget['send']) => {
-      const id = `${name} ${hash('sha256', JSON.stringify(account)).slice(0, 12)}`;
-      const target = targets.get(id) ?? { id, name, send, clusters: new Set<string>() };
-      target.clusters.add(cluster);
-      targets.set(id, target);
-    };
-    // Returns the value of a secret. If the secret cannot be read now, its origin, such as the path of its
-    // file, identifies the target instead.
-    const identify = (source: SecretSource) => reveal(source).catch(() => [cluster, source.origin]);
-    for (const webhook of values.notify.webhook ?? []) {
-      const { url, secret } = webhook;
-      // The URL alone does not identify a receiver: all users of PagerDuty have the same URL, and only differ
-      // in the secret.
-      const account = [await identify(url), secret && (await identify(secret))];
-      addTarget('notify.webhook', account, (message) => sendToWebhook(webhook, settings, message));
+  const uses: (ClusterTarget & { readonly cluster: string })[] = [];
+  for (const settings of clusterSettings)
+    for (const target of [...(await webhooksOf(settings)), ...(await mailServersOf(settings, log))])
+      uses.push({ ...target, cluster: settings.cluster });
+
+  const targets = [logTarget(log)];
+  for (const usesOfId of Map.groupBy(uses, ({ id }) => id).values()) {
+    // If all clusters use an ID, its first target gets no list of clusters, which subscribes it to every
+    // alert. That includes the alert about a cluster whose configuration is invalid, and whose own receivers
+    // are therefore unknown.
+    let getsEveryAlert = usesOfId.length === clusterSettings.length;
+    for (const usesOfTarget of Map.groupBy(usesOfId, ({ variant }) => variant).values()) {
+      const { id, name, send } = usesOfTarget[0]!;
+      const clusters = getsEveryAlert ? undefined : new Set(usesOfTarget.map(({ cluster }) => cluster));
+      targets.push({ id, name, send, clusters });
+      getsEveryAlert = false;
     }
-    const { server, to = [], from = to[0] } = values.email;
-    if (server === undefined) continue;
-    const envelope = { server, from, to, ca_cert: values.notify.ca_cert ?? values.ca_cert };
-    const account = [await identify(server), from, to];
-    addTarget('email.server', account, (message) => sendMail(envelope, renderAlertText(message), log));
   }
-  // A target that all clusters share gets no list of clusters, which subscribes it to every alert. That
-  // includes the alert about a cluster whose configuration is invalid, and whose own receivers are therefore
-  // unknown.
-  const configured = [...targets.values()].map((target) =>
-    target.clusters.size === clusterSettings.length ? { ...target, clusters: undefined } : target,
-  );
-  return { targets: [logTarget(log), ...configured], heartbeats: clusterSettings.flatMap(heartbeatsOf) };
+  return { targets, heartbeats: clusterSettings.flatMap(heartbeatsOf) };
+}
+
+/** Returns the webhooks of a cluster without duplicates, each with a different ID. */
+async function webhooksOf(settings: NotificationSettings): Promise<readonly ClusterTarget[]> {
+  const { cluster, values } = settings;
+  const name = 'notify.webhook';
+  const targets: (ClusterTarget & { readonly accountId: string })[] = [];
+  for (const webhook of values.notify.webhook ?? []) {
+    const { url, secret, format, headers } = webhook;
+    // The URL alone does not identify a receiver: all users of PagerDuty have the same URL, and only differ
+    // in the secret.
+    const account = [await identify(url, cluster), secret && (await identify(secret, cluster))];
+    const accountId = `${name} ${hashOf(account)}`;
+    const identifyHeader = async (header: string) => [header, await identify(headers.get(header)!, cluster)];
+    const variant = hashOf([format, await Promise.all([...headers.keys()].sort().map(identifyHeader))]);
+
+    const earlier = targets.filter((target) => target.accountId === accountId);
+    if (earlier.some((target) => target.variant === variant)) continue;
+    // A cluster's second webhook with the same URL and secret needs its own list of open alerts. No other
+    // cluster shares that list. Otherwise, removing the first webhook would close this cluster's alerts in
+    // it.
+    const id = earlier.length === 0 ? accountId : `${name} ${hashOf([...account, cluster, earlier.length])}`;
+    targets.push({
+      id,
+      accountId,
+      name,
+      variant,
+      send: (message) => sendToWebhook(webhook, settings, message),
+    });
+  }
+  return targets;
+}
+
+/** Returns the mail server of a cluster, or an empty list if it has none. */
+async function mailServersOf(
+  { cluster, values }: NotificationSettings,
+  log: Log,
+): Promise<readonly ClusterTarget[]> {
+  const { server, to = [], from = to[0] } = values.email;
+  if (server === undefined) return [];
+  const name = 'email.server';
+  const envelope = { server, from, to, ca_cert: values.notify.ca_cert ?? values.ca_cert };
+  const id = `${name} ${hashOf([await identify(server, cluster), from, to])}`;
+  return [{ id, name, variant: '', send: (message) => sendMail(envelope, renderAlertText(message), log) }];
+}
+
+/**
+ * Returns the value of a secret. If the secret cannot be read now, its origin, such as the path of its file,
+ * identifies the target instead.
+ */
+async function identify(source: SecretSource, cluster: string): Promise<string | readonly string[]> {
+  return await reveal(source).catch(() => [cluster, source.origin]);
+}
+
+/** An ID only contains a hash of the secrets that identify its target, because IDs are saved to a file. */
+function hashOf(values: readonly unknown[]): string {
+  return hash('sha256', JSON.stringify(values)).slice(0, 12);
 }
 
 /**

@@ -71,10 +71,9 @@ function renderDestinations(summary: ClusterSummary, now: Date): Markup {
   const titles = ['Destination', 'Latest verified', 'Next due', 'Stored', 'Last 30 days'];
   const rows = destinationRows(summary).map(
     ({ destination, state, latest, next, snapshots, bytes, location }, index) => {
-      // A standby stores nothing on its local disk, so no snapshot is due there.
-      const [level, due] = state === 'standby' ? (['waiting', undefined] as const) : [state, next];
+      const level = state === 'standby' ? 'waiting' : state;
       return html`<tr><th scope="row" class="${level}">${renderBadge(level)} <bdi>${destination}</bdi> <small><bdi>${location}</bdi></small></th>
-<td>${renderRelativeTime(latest, now, 'none')}</td><td>${renderRelativeTime(due, now, 'while this node leads')}</td>
+<td>${renderRelativeTime(latest, now, 'none')}</td><td>${renderRelativeTime(next, now, 'while this node leads')}</td>
 <td>${formatCount(snapshots, 'snapshot')} <small>${formatBytes(bytes)}</small></td>
 <td>${drawMonth(summary.destinations[index]!.snapshots, now)}</td></tr>`;
     },

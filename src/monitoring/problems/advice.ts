@@ -29,7 +29,7 @@ export function adviseForMissing(
     const nextStep = adviseVersions(destination, state) ?? 'so look for a backup of this destination';
     search = `no other destination has ${hasCopies ? 'the others' : 'a copy'}, ${nextStep}`;
   }
-  return hasCopies ? `${copy}; ${search}` : search;
+  return deferToDaemon(hasCopies ? `${copy}; ${search}` : search, state);
 }
 
 /** Returns the fix for these damaged snapshots. */
@@ -58,14 +58,25 @@ export function adviseForDamaged(
     const recheck = `Then run "vault-snapshotd verify --all"${whereToWrite(state)}`;
     const lastResort =
       copies > 0 ? `${copy} to get ${copies} back, and ${accept}` : `${remove}, and ${accept}`;
-    return `${lack}. ${recheck}. Only if the damage remains, ${investigate}, ${lastResort}`;
+    const advice = `${lack}. ${recheck}. Only if the damage remains, ${investigate}, ${lastResort}`;
+    return deferToDaemon(advice, state);
   }
 
-  if (copies === 0)
-    return `no other destination has an intact copy: ${investigate}. Then ${remove}, and ${accept}`;
-  if (copies < names.length)
-    return `${copy} to get ${copies} back. No other destination has the others, so ${accept} after that`;
-  return `${copy} to get ${copies > 1 ? 'intact copies' : 'an intact copy'}`;
+  if (copies === names.length) return `${copy} to get ${copies > 1 ? 'intact copies' : 'an intact copy'}`;
+  const advice =
+    copies === 0
+      ? `no other destination has an intact copy: ${investigate}. Then ${remove}, and ${accept}`
+      : `${copy} to get ${copies} back. No other destination has the others, so ${accept} after that`;
+  return deferToDaemon(advice, state);
+}
+
+/**
+ * Puts the daemon's fix first if a watcher finds no copy. A watcher often knows only some of the daemon's
+ * destinations, and never sees the disks of the Vault nodes.
+ */
+function deferToDaemon(advice: string, state: ClusterState): string {
+  if (!isWatcherService(state)) return advice;
+  return `if the daemon also reports this, follow its fix, because it might have a copy that the watcher cannot see. Otherwise, ${advice}`;
 }
 
 /**
@@ -82,7 +93,10 @@ function adviseVersions(
   if (includes_deleted)
     return 'and this listing already includes older versions, so check whether your provider can undelete objects (docs/providers.md)';
   const destinationFlag = state.destinations.length > 1 ? ` --destination ${toShellWord(name)}` : '';
-  return `so run "vault-snapshotd list --deleted${destinationFlag}" to see whether the bucket has intact older versions, and undelete those (docs/providers.md)`;
+  // The watcher's host has no `snapshot.json`, and its unit reads this file instead.
+  const isWatcherUnit = state.role === 'watcher' && state.supervisor === 'systemd';
+  const configFlag = isWatcherUnit ? ' --config /etc/vault.d/watch.json' : '';
+  return `so run "vault-snapshotd list --deleted${destinationFlag}${configFlag}" to see whether the bucket has intact older versions, and undelete those (docs/providers.md)`;
 }
 
 /**
@@ -132,8 +146,13 @@ function copyCommand({ name }: DestinationState, state: ClusterState): string {
  * Says where to run a command that writes to a destination. A watcher sends the operator to a Vault node,
  * because the watcher's host has neither write access nor the signing key. Elsewhere, the result is empty.
  */
-export function whereToWrite({ role, supervisor }: ClusterState): string {
-  return role === 'watcher' && supervisor ? ' on a Vault node' : '';
+export function whereToWrite(state: ClusterState): string {
+  return isWatcherService(state) ? ' on a Vault node' : '';
+}
+
+/** Commands such as `list` have the role of a watcher, too, but no supervisor. */
+function isWatcherService({ role, supervisor }: ClusterState): boolean {
+  return role === 'watcher' && supervisor !== undefined;
 }
 
 /** Counts how many of these snapshots are intact at a destination other than `exceptAt`. */

@@ -45,7 +45,7 @@ export function* checkDestinationContents(
  * find. `takeInventory` in `catalog/inventory.ts` decides which files count as missing.
  */
 function* checkMissing(destination: DestinationState, state: ClusterState, now: Date): Generator<Problem> {
-  const { name, missing, missing_since: since = state.at } = destination;
+  const { name, missing, missing_since: since = destination.since } = destination;
   const { snapshots = [], drills = [] } = Object.groupBy(missing, (file) =>
     isDrillRecord(file) ? 'drills' : 'snapshots',
   );
@@ -214,8 +214,9 @@ export function checkMassDeletions(state: ClusterState): readonly Problem[] {
   const losses = affected.flatMap(({ catalog }) => catalog?.losses ?? []);
   if (losses.length === 0) return [];
   // A loss is the catalog's record of a mass deletion. It names the snapshot that is kept from before the
-  // deletion, so the deletion happened after the latest of those snapshots.
-  const since = toTime(Math.max(...losses.map(({ name }) => timeOfFile(name))));
+  // deletion. `since` comes from the earliest loss, because a later `since` is sent as an update. It must stay
+  // the same while more secrets disappear, and while other destinations record the same deletion.
+  const since = toTime(Math.min(...losses.map(({ name }) => timeOfFile(name))));
   const mounts = [...new Set(losses.map(({ mount }) => mount))];
   // Without permission to read `sys/mounts`, only the UUIDs of the secrets engines are known.
   const arePathsKnown = mounts.every((mount) => /^[^-"][^"]*\/$/.test(mount));

@@ -68,7 +68,7 @@ function describeFailedDestination(
   // can see that, so it gets the topic `access`, which each node reports itself. A temporary error is an
   // outage, which the leader also sees and reports.
   if (state.role === 'standby' && !meaningOf(failure.code).isRetryable) {
-    const prefix = `${state.node} could not store snapshots as the leader: `;
+    const prefix = `${state.node} cannot store snapshots if it becomes the leader: `;
     return toProblem('access', withRetrySteps(cause, state), { prefix, destination: name });
   }
 

@@ -2,16 +2,26 @@
 // server. The first target that `receiversOf` returns is always the log.
 
 import { createHmac } from 'node:crypto';
+import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { literalSecret } from '../../../src/base/secret.ts';
-import type { WebhookFormat } from '../../../src/configuration/keys/formats.ts';
+import type { Webhook, WebhookFormat } from '../../../src/configuration/keys/formats.ts';
 import type { GeneralSettings } from '../../../src/configuration/keys/keys.ts';
 import { hasCode } from '../../../src/errors.ts';
 import type { AlertMessage } from '../../../src/monitoring/alerts/message.ts';
+import { Notifier } from '../../../src/monitoring/alerts/notifier.ts';
 import { createReceivers, type NotificationSettings } from '../../../src/monitoring/alerts/targets.ts';
+import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { RecordingLog } from '../../support/fakes/recording-log.ts';
-import { closeConnection, type Reply, respondWith, WebReceiver } from '../../support/fakes/web-receiver.ts';
-import { ACCESS_DENIED, NOW } from '../../support/fixtures/example-states.ts';
+import {
+  closeConnection,
+  type ReceivedRequest,
+  type Reply,
+  respondWith,
+  WebReceiver,
+} from '../../support/fakes/web-receiver.ts';
+import { ACCESS_DENIED, exampleJob, exampleState, NOW } from '../../support/fixtures/example-states.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { MailServer } from '../../support/servers/mail-server.ts';
 
 const MESSAGE: AlertMessage = {
@@ -166,6 +176,106 @@ describe('a webhook', () => {
       ['c/2'],
     ]);
     expect(new Set(targets.map(({ id }) => id)).size).toBe(3);
+  });
+});
+
+describe('webhooks with the same URL and secret', () => {
+  const FAILED_RUN = { jobs: { snapshot: exampleJob({ failure: ACCESS_DENIED }) } };
+
+  /**
+   * `check` starts a notifier with these webhooks for each cluster, and with the saved alerts of the previous
+   * call. It returns each request as its token and its alerts, such as `one +a/snapshots`.
+   */
+  async function createFixture() {
+    const receiver = await WebReceiver.start();
+    const path = join(await scratchDirectory(), 'alerts.json');
+    const log = new RecordingLog();
+    const owner = { host: 'vault-1', pid: 1, startedMs: 0 };
+    const deps = { path: async () => path, owner, log, clock: new FakeClock(NOW.toISOString()) };
+
+    const webhookWith = (token: string, format: WebhookFormat = 'json'): Webhook => {
+      const headers = new Map([['authorization', literalSecret(token)]]);
+      return { ...webhookSettings(receiver.address), headers, format };
+    };
+    const check = async (webhooks: Readonly<Record<string, Webhook[]>>, failing: readonly string[]) => {
+      const settings = Object.entries(webhooks).map(([key, webhook]) =>
+        settingsFor({ notify: { webhook } }, key),
+      );
+      const states = Object.keys(webhooks).map((key) =>
+        exampleState({ key, cluster: key, ...(failing.includes(key) && FAILED_RUN) }),
+      );
+      const notifier = new Notifier(await createReceivers(settings, log), deps);
+      await notifier.notify(states);
+      await notifier.notify(states);
+      const undelivered = states.filter((state) => notifier.withDeliveryFailure(state).jobs.notify);
+      const requests = receiver.received.splice(0).map(summarize).sort();
+      return { requests, undelivered: undelivered.map(({ key }) => key) };
+    };
+    return { receiver, webhookWith, check };
+  }
+
+  function summarize({ headers, body }: ReceivedRequest): string {
+    const { type, firing, resolved } = JSON.parse(body);
+    if (type === 'message') return `${headers.authorization} Teams card`;
+    const idsOf = (groups: { ids: string[] }[], sign: string) =>
+      groups.flatMap(({ ids }) => ids.map((id) => `${sign}${id}`));
+    return [headers.authorization, ...idsOf(firing, '+'), ...idsOf(resolved, '-')].join(' ');
+  }
+
+  it('send the alerts of each cluster with its own headers and format', async () => {
+    const { webhookWith, check } = await createFixture();
+    const webhooks = {
+      a: [webhookWith('one')],
+      b: [webhookWith('two')],
+      c: [webhookWith('one', 'teams')],
+      d: [webhookWith('two')],
+    };
+    expect((await check(webhooks, ['a', 'b', 'c', 'd'])).requests).toEqual([
+      'one +a/snapshots',
+      'one Teams card',
+      'two +b/snapshots +d/snapshots',
+    ]);
+  });
+
+  it('each get the alerts of a cluster that has several, unless they are identical', async () => {
+    const { webhookWith, check } = await createFixture();
+    const webhooks = { a: [webhookWith('one'), webhookWith('two'), webhookWith('one')] };
+    expect((await check(webhooks, ['a'])).requests).toEqual(['one +a/snapshots', 'two +a/snapshots']);
+    expect((await check(webhooks, [])).requests).toEqual(['one -a/snapshots', 'two -a/snapshots']);
+  });
+
+  it('neither resolve nor repeat a firing alert if their headers or their order change', async () => {
+    const { webhookWith, check } = await createFixture();
+    const [one, two, three] = [[webhookWith('one')], [webhookWith('two')], [webhookWith('three')]];
+    expect((await check({ a: one, b: one }, ['a', 'b'])).requests).toEqual(['one +a/snapshots +b/snapshots']);
+    for (const webhooks of [
+      { a: one, b: two },
+      { b: two, a: one },
+      { a: two, b: two },
+      { a: three, b: two },
+    ])
+      expect((await check(webhooks, ['a', 'b'])).requests).toEqual([]);
+    expect((await check({ a: three, b: two }, ['a'])).requests).toEqual(['two -b/snapshots']);
+  });
+
+  it('close the alert of a removed cluster only once', async () => {
+    const { webhookWith, check } = await createFixture();
+    const remaining = { a: [webhookWith('one')], b: [webhookWith('two')] };
+    await check({ ...remaining, c: [webhookWith('three')] }, ['b', 'c']);
+    expect((await check(remaining, ['b'])).requests).toEqual(['one -c/snapshots']);
+  });
+
+  it('only retry the message that was rejected', async () => {
+    const { receiver, webhookWith, check } = await createFixture();
+    receiver.replies = [
+      (response) => response.writeHead(response.req.headers.authorization === 'two' ? 401 : 200).end(),
+    ];
+    const webhooks = { a: [webhookWith('one')], b: [webhookWith('two')] };
+    expect(await check(webhooks, ['a', 'b'])).toEqual({
+      requests: ['one +a/snapshots', 'two +b/snapshots'],
+      undelivered: ['b'],
+    });
+    expect((await check(webhooks, ['a', 'b'])).requests).toEqual(['two +b/snapshots']);
   });
 });
 

@@ -392,6 +392,65 @@ it('sends an update when more snapshots are missing than it has reported', async
   ]);
 });
 
+// With `--once`, no check runs between `accept` and the next run, so the first alert is never resolved.
+it.each([
+  {
+    topic: 'mass_deletion',
+    changesAt: (ageMs: number) => {
+      const { name } = exampleSnapshot(ageMs);
+      const loss = { name, mount: 'secret/', before: 20, after: 0, unit: 'secrets' } as const;
+      return { catalog: exampleCatalog({ losses: [loss] }) };
+    },
+  },
+  {
+    topic: 's3 missing',
+    changesAt: (ageMs: number) => ({ missing: [exampleSnapshot(HOUR_MS).name], missing_since: ago(ageMs) }),
+  },
+])('sends one update if a new loss takes the place of an accepted one: $topic', async ({
+  topic,
+  changesAt,
+}) => {
+  const { notifier, sent } = await createFixture();
+  for (const ageMs of [2 * MINUTE_MS, 2 * MINUTE_MS, MINUTE_MS, MINUTE_MS, 2 * MINUTE_MS, MINUTE_MS])
+    await notifier.notify([{ ...HEALTHY, destinations: [exampleDestination('s3', changesAt(ageMs))] }]);
+  expect(sent()).toEqual([`+ ${topic}`, `update ${topic}`]);
+});
+
+it('sends no update for each snapshot while the same secrets engine keeps shrinking', async () => {
+  const { notifier, sent } = await createFixture();
+  const losses = [4, 3, 2, 1].map((hours) => {
+    const { name } = exampleSnapshot(hours * HOUR_MS);
+    return { name, mount: 'secret/', before: hours * 100, after: hours * 40, unit: 'secrets' } as const;
+  });
+  for (const count of [1, 1, 2, 3, 4]) {
+    const catalog = exampleCatalog({ losses: losses.slice(0, count) });
+    await notifier.notify([{ ...HEALTHY, destinations: [exampleDestination('s3', { catalog })] }]);
+  }
+  expect(sent()).toEqual(['+ mass_deletion']);
+});
+
+it('sends no update if another destination records the same mass deletion later', async () => {
+  const { notifier, sent } = await createFixture();
+  const withLoss = (destination: string, ageMs: number) => {
+    const { name } = exampleSnapshot(ageMs);
+    const loss = { name, mount: 'secret/', before: 20, after: 0, unit: 'secrets' } as const;
+    return exampleDestination(destination, { catalog: exampleCatalog({ losses: [loss] }) });
+  };
+  const [s3, gcs] = [withLoss('s3', 2 * HOUR_MS), withLoss('gcs', HOUR_MS)];
+  for (const destinations of [[s3], [s3], [s3, gcs], [s3, gcs]])
+    await notifier.notify([{ ...HEALTHY, destinations }]);
+  expect(sent()).toEqual(['+ mass_deletion']);
+});
+
+it('sends no update about missing snapshots while a new location cannot be listed', async () => {
+  const { notifier, sent } = await createFixture();
+  const missing = [exampleSnapshot(HOUR_MS).name];
+  const destinations = [exampleDestination('s3', { missing, missing_since: undefined })];
+  for (const ageMs of [4, 3, 2, 1].map((minutes) => minutes * MINUTE_MS))
+    await notifier.notify([{ ...HEALTHY, at: ago(ageMs), destinations }]);
+  expect(sent()).toEqual(['+ s3 missing']);
+});
+
 it.each([
   0, -30, 30,
 ])('sends a reminder every day, even after a restart and a clock change of %i days', async (days) => {

@@ -151,7 +151,9 @@ describe('the list of problems', () => {
     [
       'a destination that a standby cannot list and could have a new snapshot',
       { role: 'standby', destinations: [exampleDestination('s3', { ...OVERDUE, failure: ACCESS_DENIED })] },
-      [`attention access at s3: vault-1 could not store snapshots as the leader: ${ACCESS_DENIED.message}`],
+      [
+        `attention access at s3: vault-1 cannot store snapshots if it becomes the leader: ${ACCESS_DENIED.message}`,
+      ],
     ],
     [
       'a run that got no snapshot from Vault',
@@ -526,6 +528,15 @@ describe('the list of problems', () => {
       fixesWithoutOtherDestinations.filter((text) => text.startsWith('no other destination has')),
     ).toHaveLength(2);
   });
+
+  it('says on a watcher that the daemon might have a copy, and uses the configuration of the watcher', () => {
+    const missing = [exampleSnapshot(8 * HOUR_MS).name];
+    const s3 = exampleDestination('s3', { kind: 'aws', missing, loss_pattern: { kind: 'recent' } });
+    const state = exampleState({ role: 'watcher', supervisor: 'systemd', destinations: [s3] });
+    expect(findProblems(state, NOW).map(({ fix }) => fix)).toEqual([
+      'if the daemon also reports this, follow its fix, because it might have a copy that the watcher cannot see. Otherwise, no other destination has a copy, so run "vault-snapshotd list --deleted --config /etc/vault.d/watch.json --cluster prod-eu" to see whether the bucket has intact older versions, and undelete those (docs/providers.md). If they were deleted on purpose, run "vault-snapshotd accept missing --cluster prod-eu"',
+    ]);
+  });
 });
 
 it.each([
@@ -657,6 +668,15 @@ describe('the summary', () => {
     expect(destinationRows(summarizeCluster(exampleState(changes), NOW)).map(({ state }) => state)).toEqual(
       expected,
     );
+  });
+
+  it('shows no next snapshot for the disk of a standby, because none is due there', () => {
+    const destinations = [
+      exampleDestination('disk', { ...OVERDUE, is_own: true }),
+      exampleDestination('bucket', OVERDUE),
+    ];
+    const rows = destinationRows(summarizeCluster(exampleState({ role: 'standby', destinations }), NOW));
+    expect(rows.map(({ next }) => next)).toEqual([null, destinations[1]!.due_at]);
   });
 });
 

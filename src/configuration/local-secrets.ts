@@ -44,6 +44,11 @@ export function credentialSecret(name: string, env: Environment, reader?: User):
   };
 }
 
+/** Whether this source is from `credentialSecret`. */
+export function isSystemdCredential({ origin }: SecretSource): boolean {
+  return origin.startsWith('credential ');
+}
+
 async function readSecretFile(path: string, reader?: User): Promise<Secret> {
   const read = async () =>
     String(await (reader ? readAs(reader, path) : readRegularFile(path, MAX_SECRET_BYTES)));

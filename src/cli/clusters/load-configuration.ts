@@ -52,7 +52,7 @@ export async function loadConfiguration(
     running,
     findUntrustedOwner: findOwner,
   }).catch((error: unknown) => {
-    throw withSudoAdvice(error, host);
+    throw withSudoAdvice(withRecoveryAdvice(error, flags), host);
   });
 
   if (isForRuns) configured.clusters.forEach(rejectRecoveryKeys);
@@ -61,6 +61,18 @@ export async function loadConfiguration(
     warnings: [...findHiddenConfig(path, cluster.files), ...cluster.warnings],
   }));
   return { ...configured, clusters };
+}
+
+/**
+ * Changes the advice of a "no such file" error, if a recovery command finds no configuration. The default
+ * advice is to run `init`, which sets up a daemon. A recovery only needs Vault's URL and the destination.
+ */
+function withRecoveryAdvice(error: unknown, flags: Flags): unknown {
+  const isMissing = error instanceof SnapshotError && isFileSystemError(error.cause, 'ENOENT');
+  if (!isMissing || flags.config !== RECOVERY_CONFIG_PATH || existsSync(findConfig(flags))) return error;
+  return error.reworded({
+    advice: `write Vault's URL and the destination to ${RECOVERY_CONFIG_PATH}, or set the path with --config FILE (docs/recover.md#where-to-run-the-commands)`,
+  });
 }
 
 /**

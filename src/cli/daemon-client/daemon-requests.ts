@@ -23,7 +23,7 @@ const DestinationRowSchema = v.object({
   destination: v.string(),
   state: v.string(),
   latest: v.nullable(DateString),
-  next: DateString,
+  next: v.nullable(DateString),
   snapshots: Count,
   bytes: v.number(),
   location: v.string(),

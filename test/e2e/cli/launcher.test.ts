@@ -2,7 +2,17 @@
 // its process ID and arguments, and exits with 7.
 
 import { spawnSync } from 'node:child_process';
-import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  copyFileSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
@@ -93,6 +103,23 @@ describe('bin/vault-snapshotd', () => {
     const { status, stderr } = launch();
     expect(status).toBe(69);
     expect(stderr).toBe(`vault-snapshotd: not built yet: run "npm run build" in ${join(home, 'checkout')}\n`);
+  });
+
+  it('is built by the first "npm start", and only by the first', () => {
+    const checkout = join(home, 'checkout');
+    const { scripts } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
+    // This stand-in for the build fails if it runs twice.
+    renameSync(join(checkout, 'dist'), join(checkout, 'built'));
+    const manifest = { scripts: { ...scripts, build: 'mv built dist' } };
+    writeFileSync(join(checkout, 'package.json'), JSON.stringify(manifest));
+    copyFileSync(join(ROOT, '.npmrc'), join(checkout, '.npmrc'));
+
+    for (const run of ['first', 'second']) {
+      const args = ['start', '--silent', '--no-update-notifier', '--', '--config', 'a file'];
+      const { status, stdout, stderr } = spawnSync('npm', args, { cwd: checkout, encoding: 'utf8' });
+      expect(status, `${run} run: ${stderr}`).toBe(7);
+      expect(JSON.parse(stdout)).toMatchObject({ argv: ['--config', 'a file'] });
+    }
   });
 
   it('works through relative and absolute links', () => {

@@ -24,6 +24,10 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
   ]);
   await host.copyCheckout();
   await host.must(installCommands.join('\n'));
+  // This needs a host without any configuration. A recovery needs no daemon, so its fix is not `init`.
+  expect(await host.must('sudo vault-snapshotd diff 1d 2>&1 || true')).toContain(
+    "fix: write Vault's URL and the destination to /etc/vault-snapshotd/recovery.json",
+  );
 
   await writeConfiguration(host, await follow(host, createRole!));
   await followAdviceAboutVariables(host);

@@ -284,6 +284,25 @@ it('reports variables in a file that have no effect', async () => {
   ]);
 });
 
+it.each([
+  { what: 'there is no bucket', storage: LOCAL },
+  {
+    what: 'the bucket has its own',
+    storage: { aws_storage: { s3_bucket: 'b', access_key_id: 'id', secret_access_key: 'key' } },
+  },
+  { what: 'the bucket is in another cloud', storage: { google_storage: { bucket: 'b' } } },
+])('only notes unused AWS credentials, without failing "check", if $what', async ({ storage }) => {
+  const { warnings, ignored } = await loadValid({
+    'snapshot.json': { ...storage, ...LOGIN },
+    'snapshot.env': 'AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n',
+  });
+  expect(ignored).toEqual([]);
+  expect(warnings).toEqual([
+    expect.stringContaining('AWS_ACCESS_KEY_ID: has no effect'),
+    expect.stringContaining('AWS_SECRET_ACCESS_KEY: has no effect'),
+  ]);
+});
+
 it('does not advise removing the credentials of a bucket whose key is misspelled', async () => {
   const errors = await writeAndLoad({
     'snapshot.json': { aws_storage: { s3_buckt: 'b' }, ...LOGIN },

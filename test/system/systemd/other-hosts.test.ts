@@ -1,0 +1,99 @@
+// Tests the packaged units for hosts without the daemon: the drill and the watcher. Each test follows the
+// unit's guide on a booted systemd, with a snapshot that another host has stored in S3.
+
+import { cp, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { onTestFinished } from '../../support/helpers/test-end.ts';
+import { runProgram } from '../../support/program/program.ts';
+import { systemdRoot } from '../../support/servers/hosts/systemd-root.ts';
+import { OPENBAO, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
+import { type Minio, startMinio } from '../../support/servers/storage/minio.ts';
+import { bucketSettings, makeBucket } from '../../support/servers/storage/s3-server.ts';
+import { newBucket } from '../../support/storage/buckets.ts';
+import { SystemdFixture } from './systemd-fixture.ts';
+
+let fixture: SystemdFixture;
+let minio: Minio;
+
+beforeAll(async () => {
+  // Creating the root file system has its own hook, because the first run takes a minute or two.
+  await systemdRoot();
+});
+
+beforeAll(async () => {
+  fixture = await SystemdFixture.boot();
+  minio = await startMinio();
+});
+
+afterAll(() => Promise.all([fixture?.end(), minio?.stop()]));
+
+// The drill's temporary user has no passwd entry, and its state directory is a symbolic link.
+it('restores a snapshot from S3 with the drill unit, and stores the record', async () => {
+  const { system, vault } = fixture;
+  const unit = 'vault-snapshotd-drill';
+  const { aws_storage, name, config } = await storeSnapshot();
+  await cp(vault.settings.binary, system.path(`/usr/bin/${TESTED_SERVER === OPENBAO ? 'bao' : 'vault'}`));
+
+  // These are the steps of "Every week" in docs/drill.md.
+  const settings = { aws_storage, recovery: { shares: [{ credential: 'unseal-keys' }] } };
+  await system.must('install', '-d', '-m', '0700', '/etc/vault-snapshotd');
+  await writeAsRoot('/etc/vault-snapshotd/keys', vault.keys.join('\n'));
+  await writeAsRoot('/etc/vault-snapshotd/drill.json', JSON.stringify(settings));
+  await fixture.dropIn(
+    ['[Service]', 'LoadCredential=unseal-keys:/etc/vault-snapshotd/keys'],
+    `${unit}.service`,
+  );
+  await system.must('systemctl', 'enable', '--now', `${unit}.timer`);
+
+  const { code } = await system.run('systemctl', 'start', unit);
+  expect(code, await journalOf(unit)).toBe(0);
+  const report = await runProgram(['report', '--json', '--config', config]);
+  expect(JSON.parse(report.stdout).rows).toContainEqual(
+    expect.objectContaining({ name, result: 'restored and read' }),
+  );
+});
+
+it('verifies a snapshot in S3 with the watcher unit', async () => {
+  const { system } = fixture;
+  const unit = 'vault-snapshotd-watch';
+  const { aws_storage, name } = await storeSnapshot();
+
+  // These are the steps of "Set it up" in docs/watch.md.
+  const config = '/etc/vault.d/watch.json';
+  await writeAsRoot(config, JSON.stringify({ frequency: '1h', aws_storage }));
+  await system.must('sh', '-c', `chgrp vault-snapshotd ${config} && chmod 0640 ${config}`);
+  await system.must('vault-snapshotd', 'watch', '--once', '--config', config);
+  const { code } = await system.run('systemctl', 'enable', '--now', unit);
+  onTestFinished(async () => void (await system.must('systemctl', 'stop', unit)));
+  expect(code, await journalOf(unit)).toBe(0);
+
+  await expect.poll(() => journalOf(unit)).toContain(`event=snapshot_verified destination=aws name=${name}`);
+  expect(await system.must('systemctl', 'is-active', unit)).toBe('active\n');
+  expect(await journalOf(unit)).not.toContain('no credentials for Vault');
+});
+
+/** Stores a snapshot in a new bucket, from outside the booted system. `config` is also outside. */
+async function storeSnapshot() {
+  const bucket = newBucket();
+  await makeBucket(minio, bucket);
+  const aws_storage = bucketSettings(minio, bucket);
+  const directory = await scratchDirectory();
+  const config = join(directory, 'snapshot.json');
+  const { address: addr, rootToken: token } = fixture.vault;
+  const settings = { addr, token, aws_storage, spool_path: join(directory, 'state') };
+  await writeFile(config, JSON.stringify(settings), { mode: 0o600 });
+  const { code, stdout, stderr } = await runProgram(['--once', '--json', '--config', config]);
+  expect(code, stderr).toBe(0);
+  return { aws_storage, name: String(JSON.parse(stdout).rows[0].name), config };
+}
+
+async function writeAsRoot(path: string, content: string): Promise<void> {
+  await writeFile(fixture.system.path(path), content, { mode: 0o600 });
+}
+
+async function journalOf(unit: string): Promise<string> {
+  await fixture.system.must('journalctl', '--sync');
+  return await fixture.system.must('journalctl', '--unit', unit, '--output', 'cat', '--no-pager');
+}

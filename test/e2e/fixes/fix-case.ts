@@ -29,6 +29,11 @@ export interface Incident extends Operator {
   readonly message: string;
   /** The topics of the alerts that are expected after the fix. Each of them has a fix of its own. */
   readonly remaining?: readonly Topic[];
+  /**
+   * Waits for a retry that is not a job, such as a login. `Fixture.advance` only waits for jobs, so all the
+   * minutes that the alert has to end could otherwise pass during a single slow request.
+   */
+  readonly untilRetried?: () => Promise<unknown>;
 }
 
 /**
@@ -92,8 +97,11 @@ async function waitForAlert(topic: string, message: string, fixture: Fixture): P
   throw new Error(`no alert with "${message}": ${JSON.stringify(diagnostics, null, 2)}`);
 }
 
-async function expectResolved(alert: Problem, { remaining = [] }: Incident, fixture: Fixture): Promise<void> {
-  for (let minute = 0; minute < MINUTES_TO_RESOLVE; minute++) await fixture.advance(MINUTE_MS);
+async function expectResolved(alert: Problem, incident: Incident, fixture: Fixture): Promise<void> {
+  const { remaining = [], untilRetried } = incident;
+  await fixture.advance(MINUTE_MS);
+  await untilRetried?.();
+  for (let minute = 1; minute < MINUTES_TO_RESOLVE; minute++) await fixture.advance(MINUTE_MS);
   const problems = await fixture.problems();
   const topics = problems.map(({ topic }) => topic);
   expect(topics, `after "${alert.fix}": ${JSON.stringify(problems, null, 2)}`).toEqual(remaining);

@@ -307,14 +307,18 @@ export const DRILL: FixCases = [
     async cause(fixture) {
       const { host, directory } = await createHostWithDirectory(fixture, await drillSettings());
       const name = await host.takeSnapshot();
-      await fixture.start(host);
+      // A running daemon could see the file while it is being written, and would then take a new snapshot.
       await directory.rot(name);
+      await fixture.start(host);
       const drillHost = await fixture.createHost(
         { ...directory.settings(), ...(await drillSettings()) },
         undefined,
         'drill-1',
       );
-      expect(await drillHost.run('drill')).toMatchObject({ problems: [{ code: 'archive_corrupt' }] });
+      const drill = await drillHost.run('drill');
+      expect(drill, `${name} ${JSON.stringify(drill)}`).toMatchObject({
+        problems: [{ code: 'archive_corrupt' }],
+      });
       return { message: name, failing: ['vault-snapshotd verify'], remaining: ['damaged'] };
     },
   },

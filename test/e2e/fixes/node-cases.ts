@@ -4,11 +4,13 @@
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { MINUTE_MS } from '../../../src/base/units.ts';
+import type { Topic } from '../../../src/monitoring/problems/topics.ts';
 import { FakeInfisical, infisicalReference, toEnvFile } from '../../support/fakes/fake-infisical.ts';
 import { closeConnection, respondWith } from '../../support/fakes/web-receiver.ts';
 import { Authority } from '../../support/helpers/certificates.ts';
 import { freePorts } from '../../support/helpers/ports.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { until } from '../../support/helpers/wait.ts';
 import { createToken } from '../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 import type { FixCases } from './fix-case.ts';
@@ -83,13 +85,18 @@ export const ACCESS: FixCases = [
       await host.configure(bucketSettingsWith(bucket, { access_key_id: 'revoked' }));
       await fixture.start(host);
       return {
-        message: 'could not store snapshots as the leader',
+        message: 'cannot store snapshots if it becomes the leader',
         steps: { "check this destination's credentials": () => host.configure(bucket.settings()) },
         changesConfiguration: true,
       };
     },
   },
 ];
+
+/** Waits until the background loop that keeps the token valid has succeeded again. */
+async function untilTokenRecovered(fixture: Fixture): Promise<void> {
+  await fixture.service.process.line(/vault_token_recovered/);
+}
 
 export const TOKEN: FixCases = [
   {
@@ -113,6 +120,7 @@ export const TOKEN: FixCases = [
       return {
         message: 'Vault token on vault-1',
         steps: { exists: () => rename(`${token_path}.moved`, token_path) },
+        untilRetried: () => untilTokenRecovered(fixture),
       };
     },
   },
@@ -127,6 +135,7 @@ export const TOKEN: FixCases = [
       return {
         message: 'cannot log in to Vault',
         steps: { 'check the credentials': () => writeFile(file, secretId) },
+        untilRetried: () => untilTokenRecovered(fixture),
       };
     },
   },
@@ -206,6 +215,13 @@ export const LISTEN: FixCases = [
   },
 ];
 
+/** Waits until the status no longer has a problem with this topic. */
+async function untilGone(topic: Topic, fixture: Fixture): Promise<void> {
+  await until(`the end of the problem "${topic}"`, async () =>
+    (await fixture.problems()).every((problem) => problem.topic !== topic),
+  );
+}
+
 export const NOTIFY: FixCases = [
   {
     name: 'about a webhook that has refused an alert, even if that alert is over',
@@ -219,7 +235,11 @@ export const NOTIFY: FixCases = [
       const repair = () => {
         fixture.webhook.replies = [respondWith(200)];
       };
-      return { message: 'cannot deliver alerts', steps: { 'check the URL, the credentials': repair } };
+      return {
+        message: 'cannot deliver alerts',
+        steps: { 'check the URL, the credentials': repair },
+        untilRetried: () => untilGone('notify', fixture),
+      };
     },
   },
 ];
@@ -233,6 +253,14 @@ async function startWithSecretStore(fixture: Fixture) {
   return store;
 }
 
+/** Lets the daemon read its secrets again. That is not a job, so `Fixture.advance` does not wait for it. */
+async function untilReadFails(fixture: Fixture): Promise<void> {
+  await fixture.advance(5 * MINUTE_MS);
+  await until('a failed read of the secret', async () =>
+    (await fixture.problems()).some(({ topic }) => topic === 'secret_store'),
+  );
+}
+
 export const SECRET_STORE: FixCases = [
   {
     name: 'about a secret store that is unreachable',
@@ -240,10 +268,15 @@ export const SECRET_STORE: FixCases = [
     async cause(fixture) {
       const store = await startWithSecretStore(fixture);
       store.fault = closeConnection;
+      await untilReadFails(fixture);
       const repair = () => {
         store.fault = undefined;
       };
-      return { message: 'secret store unreachable', steps: { check: repair } };
+      return {
+        message: 'secret store unreachable',
+        steps: { check: repair },
+        untilRetried: () => untilGone('secret_store', fixture),
+      };
     },
   },
   {
@@ -251,9 +284,11 @@ export const SECRET_STORE: FixCases = [
     async cause(fixture) {
       const store = await startWithSecretStore(fixture);
       store.forbidden.add('prod/TOKEN');
+      await untilReadFails(fixture);
       return {
         message: 'cannot read a secret',
         steps: { 'add the machine identity to the project': () => store.forbidden.clear() },
+        untilRetried: () => untilGone('secret_store', fixture),
       };
     },
   },

@@ -15,15 +15,8 @@ import type { Moment } from '../../support/proxies/fault-proxy.ts';
 import type { Repeats } from './trigger.ts';
 
 /** The kinds of destination that each fault is tried with. */
-export const STORES = ['local', 's3', 'gcs', 'azurite'] as const;
+const STORES = ['local', 's3', 'gcs', 'azurite'] as const;
 export type Store = (typeof STORES)[number];
-
-export const STORE_TITLES: Readonly<Record<Store, string>> = {
-  local: 'local',
-  s3: 'S3',
-  gcs: 'GCS',
-  azurite: 'Azure',
-};
 
 /** Where a fault happens: in a step of the run, in the spool, or everywhere. */
 export type Point = RunStep | 'spool' | 'run';
@@ -376,7 +369,7 @@ function whyImpossible(store: Store, point: Point, { action }: Fault): string | 
 }
 
 /** Every fault at every point with every kind of destination. */
-export const EXPERIMENTS: readonly Experiment[] = FAULTS.flatMap((fault) =>
+const EXPERIMENTS: readonly Experiment[] = FAULTS.flatMap((fault) =>
   fault.points.flatMap((point) =>
     STORES.map((store) => ({
       id: `${store}/${point}/${fault.name}`,
@@ -393,7 +386,7 @@ export const POSSIBLE_EXPERIMENTS: readonly Experiment[] = EXPERIMENTS.filter(
 );
 
 /** The checks of an experiment, in their order. Checks that do not apply to an experiment are not counted. */
-export const CHECKS = {
+const CHECKS = {
   happened: 'the fault happened',
   complete: 'only complete snapshots are visible',
   kept: 'no good snapshot was deleted before a new one replaced it',

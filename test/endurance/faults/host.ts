@@ -76,7 +76,6 @@ export class Host {
     const settings = {
       ...READABLE_LOG,
       retain: RETAINED,
-      frequency: '1h',
       ...fault.settings,
     };
     const fixture = await createProgramFixture(vaultProxy.address, vault.role, settings);

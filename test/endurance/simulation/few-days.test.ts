@@ -41,7 +41,33 @@ it.each([
   expect(await simulate({ life: 'faulty', days: 1, seed, events })).toEqual([]);
 });
 
+it('holds the last snapshot before "accept clone" if a slow deletion is under way', async () => {
+  const events = [
+    '1 configure 4 7 0 near',
+    '5 intrude disk',
+    '14.1 delete kv-1 70 6',
+    '18.2 accept disk 0 clone',
+    '39.9 configure 1 3 0 near',
+  ];
+  expect(await simulate({ life: 'faulty', days: 2, seed: 4, events })).toEqual([]);
+});
+
 it("alerts in time about the leader's stopped daemon, even if another bucket has just come back", async () => {
   const events = ['1 configure 2 3 3 near+far shop', '4.9 break near down 310', '6.42 kill 0 420'];
   expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
+});
+
+it('reports a clone again if its latest snapshots were not among those that the operator accepted', async () => {
+  const events = ['2.5 intrude disk', '8.5 intrude disk', '8.55 accept disk 0 clone'];
+  expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
+});
+
+it('alerts if the snapshot after a restore is overdue, before the schedule calls for the next one', async () => {
+  const events = ['1 configure 4 5 0 near+far', '9.75 restore 4', '9.87 break far refuses 42'];
+  expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
+});
+
+it('measures a slow mass deletion from the time when a clone was accepted', async () => {
+  const events = ['2.5 intrude near', '8.4 delete pki-2 70 6', '9 accept near 0 clone'];
+  expect(await simulate({ life: 'faulty', days: 1.5, seed: 1, events })).toEqual([]);
 });

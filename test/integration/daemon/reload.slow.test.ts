@@ -2,6 +2,7 @@
 // each key that `docs/` recommends while an alert is open, and checks that the alert is not forgotten.
 
 import { generateKeyPairSync } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { cp, mkdir, mkdtemp, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { expect, it } from 'vitest';
@@ -230,8 +231,9 @@ async function createFleet(name: string) {
 
 it.each(['reload', 'restart'])('reports where the snapshots of a renamed cluster are: %s', async (method) => {
   const fixture = await createFleet('shop');
+  // The node must know the catalog before the rename. `--once` waits until it is stored, unlike `snapshot`.
+  expect((await fixture.call(['--once'])).code).toBe(0);
   const daemon = await startReloadableDaemon(fixture);
-  expect((await fixture.call(['snapshot'])).code).toBe(0);
   await rename(join(fixture.clusters, 'shop.json'), join(fixture.clusters, 'store.json'));
   if (method === 'reload') await daemon.reload();
   else {
@@ -252,12 +254,37 @@ it.each(['reload', 'restart'])('reports where the snapshots of a renamed cluster
   ]);
   expect((await runJson(fixture, 'list')).problems).toMatchObject([{ code: 'snapshot_missing' }]);
 
+  // Let the daemon create its directories first, because `cp` fails if both create one at the same moment.
+  await until('the new directories', async () => existsSync(join(store!, 'manifests')));
   await cp(shop!, store!, { recursive: true });
   // A signature contains the name of the cluster, so the copied snapshots must be signed again.
   const { rows, problems: remainingProblems } = await runJson(fixture, 'verify', '--all', '--sign');
   expect(remainingProblems).toEqual([]);
   expect(rows).toContainEqual(expect.objectContaining({ cluster: 'store', signed: 'now' }));
   expect((await fixture.call(['snapshot'])).code).toBe(0);
+  await until('no problem', async () => (await runJson(fixture, 'status')).code === 0);
+});
+
+it('replaces a catalog that is signed for the old name of a cluster after "accept missing"', async () => {
+  const fixture = await createFleet('shop');
+  expect((await fixture.call(['--once'])).code).toBe(0);
+  const [shop, store] = ['shop', 'store'].map((name) => join(fixture.folderOf('snapshots'), name));
+  await cp(shop!, store!, { recursive: true });
+  // With another address, the daemon cannot tell that this is the same cluster, so it knows no catalog.
+  const renamed = await startFakeLeader();
+  await rm(join(fixture.clusters, 'shop.json'));
+  await writeFile(join(fixture.clusters, 'store.json'), JSON.stringify({ addr: renamed.address }));
+  await startReloadableDaemon(fixture);
+  expect((await fixture.call(['verify', '--all', '--sign'])).code).toBe(0);
+
+  const { message, fix } = await until('the problem with the catalog', async () => {
+    const { problems } = await runJson(fixture, 'status');
+    return problems.find((problem) => String(problem.message).includes('cannot use the catalog'));
+  });
+  expect(message).toContain('is signed for another cluster.name: "shop"');
+  expect(fix).toContain('vault-snapshotd accept missing --cluster store');
+
+  expect((await fixture.call(['accept', 'missing', '--cluster', 'store', '--yes'])).code).toBe(0);
   await until('no problem', async () => (await runJson(fixture, 'status')).code === 0);
 });
 

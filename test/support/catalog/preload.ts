@@ -36,11 +36,12 @@ function followClockFile(path: string): void {
   performance.now = () => realMonotonicMs() + offsetMs;
 
   // Only the waits of `Clock.waitUntil` end early. Timeouts do not, so that a request in progress survives
-  // the jump.
+  // the jump. That includes the timeout of `fetchSecret`, although it uses `waitUntil`.
   const waits = new Set<() => void>();
   globalThis.setTimeout = new Proxy(setTimeout, {
     apply(target, self, args: [callback: () => void, ms: number]) {
-      if (new Error().stack?.includes('waitUntil')) waits.add(args[0]);
+      const { stack = '' } = new Error();
+      if (stack.includes('waitUntil') && !stack.includes('fetchSecret')) waits.add(args[0]);
       return Reflect.apply(target, self, args);
     },
   });

@@ -37,6 +37,9 @@ export async function serve(
           { cert: await readFile(certificate.certFile), key: await readFile(certificate.keyFile) },
           listener,
         );
+  // By default, Node closes a connection after five idle seconds. On a busy machine, a client can reuse it at
+  // that very moment, and its request then fails.
+  server.keepAliveTimeout = 0;
   server.listen(port, '127.0.0.1');
   await once(server, 'listening');
   const scheme = certificate === undefined ? 'http' : 'https';

@@ -1,7 +1,7 @@
 // Checks the alerts: each must be true, follow its cause, be repeated once a day, and be resolved soon after
 // the problem is solved. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
 
-import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { SimulatedLogLine } from '../model/daemon.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import {
@@ -107,7 +107,12 @@ export class Alerts {
     // level to `failing` is not a repetition.
     const isEscalation = kind === 'update' && isFailing && previous?.wasFailing === false;
     const isSame = previous?.code === code && (topic === 'snapshots' || previous.message === message);
-    const isRepeated = previous && isSame && !isEscalation && previous.firedMs > host.stateLostMs;
+    const isRepeated =
+      previous &&
+      isSame &&
+      !isEscalation &&
+      !(kind === 'update' && this.#mightHaveNarrowed(previous)) &&
+      previous.firedMs > host.stateLostMs;
     if (isRepeated && nowMs - previous.remindedMs < DAY_MS - HOUR_MS)
       this.#cluster.violate(`${host.name} repeats ${message}`);
     if (!this.#isTrue(host, alert)) this.#cluster.violate(`${host.name} sends a false alert: ${message}`);
@@ -126,6 +131,21 @@ export class Alerts {
     // A daemon shares the losses that it reports with the other daemons. A watcher shares nothing.
     if (topic === 'missing' && !host.isWatcher)
       for (const loss of host.missingAt(destination, 0)) loss.isShared = true;
+  }
+
+  /**
+   * Whether a destination might have dropped out of an alert about a mass deletion since it was sent, because
+   * someone has accepted the deletion there or has removed the destination. An update then says that another
+   * destination still has one. A host can take a while to notice, so the hour before the alert counts, too.
+   */
+  #mightHaveNarrowed({ topic, firedMs }: Alert): boolean {
+    const cluster = this.#cluster;
+    const fromMs = firedMs - HOUR_MS;
+    const wasAccepted = [...cluster.acceptedMs.values()].some((ms) => ms > fromMs);
+    const wasRemoved = cluster
+      .settingsWithin(Date.now() - fromMs)
+      .some(({ buckets }) => buckets.length > cluster.settings.buckets.length);
+    return topic === 'mass_deletion' && (wasAccepted || wasRemoved);
   }
 
   #onResolved(host: SimulatedHost, { topic = '', destination = '', reason }: SimulatedLogLine): void {
@@ -384,7 +404,12 @@ export class Alerts {
     const skewMs = (Math.sign(windowMs) * HOUR_MS) / 4;
     const graceMs = Math.min(HOUR_MS, everyMs / 2) - skewMs;
     const dueMs = Math.floor((Date.now() - graceMs) / everyMs) * everyMs;
-    return topic === 'snapshots' && (latest?.takenMs ?? 0) - skewMs < dueMs;
+    // An extra snapshot is due 15 minutes after a restore began, which is 10 minutes after it has ended here.
+    // Only a host that sees the safety snapshot knows that, so an alert is allowed, but not required.
+    const extraDueMs = (this.#cluster.contents.replacedMs.at(-1) ?? 0) + 10 * MINUTE_MS;
+    const isExtraOverdue = windowMs >= 0 && extraDueMs <= Date.now() - graceMs;
+    const lastDueMs = isExtraOverdue ? Math.max(dueMs, extraDueMs) : dueMs;
+    return topic === 'snapshots' && (latest?.takenMs ?? 0) - skewMs < lastDueMs;
   }
 
   /** Returns the latest snapshot that the host can know about, among those that were stored by this time. */

@@ -53,7 +53,8 @@ export class Breaks {
     if (sharesNode && !isReplaced && previous.isOurs) return;
     const isArchived = this.#cluster.archived.has(destination) && Date.now() - previous.storedMs > DAY_MS;
     const isCertain = raft_index < earlier.raft_index && this.#cluster.shape.isOrdinary && !isArchived;
-    if (this.#cluster.shape.isOrdinary && !sequence && sharesNode && raft_index >= earlier.raft_index)
+    const lacksSequence = !sequence || sequence.is_first;
+    if (this.#cluster.shape.isOrdinary && lacksSequence && sharesNode && raft_index >= earlier.raft_index)
       void this.#acceptHiddenBreak(host, destination);
 
     const historyBreak = { name, takenMs: Date.parse(taken_at), isCertain };
@@ -88,6 +89,9 @@ export class Breaks {
    * Without a canary, nothing shows a bootstrap onto the same raft IDs once the raft index has caught up.
    * That happens on the disk of a node that only leads again much later. The data that is gone then counts as
    * a mass deletion, so it is accepted.
+   *
+   * A canary doesn't help if the cluster is refreshed from an image that has a higher raft index and no
+   * sequence numbers. A mass deletion that includes the canary looks exactly the same.
    */
   async #acceptHiddenBreak(host: SimulatedHost, destination: string): Promise<void> {
     await pause(1_000, NEVER_ABORTED);

@@ -38,6 +38,12 @@ export class Deletions {
     );
     const comparable = recent.filter((manifest) => manifest.raft_index > restoredAt);
     this.#recentSnapshots.set(subject, [snapshot, ...recent]);
+    // After `accept clone`, nothing shows which of the earlier snapshots are from the clone. So of those, a
+    // daemon only has to compare the predecessor.
+    const cloneAcceptedMs = this.#cluster.cloneAcceptedMs.get(subject) ?? 0;
+    const mustCompare = comparable.filter(
+      (manifest) => manifest === recent[0] || isLater(manifest, cloneAcceptedMs),
+    );
 
     for (const [engine, count] of Object.entries(contents.recordsAt(snapshot.raft_index))) {
       const countIn = (manifest: Manifest) => contents.recordsAt(manifest.raft_index)[engine]!;
@@ -52,7 +58,7 @@ export class Deletions {
 
       // Retention can have deleted some of the earlier snapshots, and nobody can know whether a deletion was
       // before or after `accept`.
-      const certain = comparable.filter(
+      const certain = mustCompare.filter(
         (manifest) => hasMore(manifest) && objects.has(manifest.name) && isLater(manifest, certainFromMs),
       );
       const maxRecords = Math.max(...certain.map(countIn));
@@ -64,7 +70,11 @@ export class Deletions {
 
       const how = names.length > 0 ? 'certain' : 'possible';
       this.#cluster.break(`mass_deletion ${subject}`, how, Number.POSITIVE_INFINITY);
-      if (names.length > 0) this.#cluster.keep(subject, names, Number.POSITIVE_INFINITY);
+      if (names.length === 0) continue;
+
+      // A node that cannot see the restore keeps the fullest snapshot, even if that is from before it.
+      const fuller = isHidden ? recent.filter((manifest) => countIn(manifest) > maxRecords) : [];
+      this.#cluster.keep(subject, [...names, ...fuller.map(({ name }) => name)], Number.POSITIVE_INFINITY);
     }
   }
 }

@@ -5,7 +5,7 @@ import type { Manifest } from '../../../../src/snapshot/manifest.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import type { SimulatedCluster } from '../model/simulated-cluster.ts';
-import { hoursAt } from '../model/time.ts';
+import { hoursAt, STEP_MS } from '../model/time.ts';
 
 interface Scheduled {
   readonly takenMs: number;
@@ -43,12 +43,16 @@ export class Schedule {
     const beganMs = takenMs - (takenMs % everyMs);
     const isInInterval = (scheduled: Scheduled) =>
       scheduled.takenMs >= beganMs && scheduled.takenMs < beganMs + everyMs;
-    // A new leader cannot see the unfinished upload of the former one. And a daemon without state does not
-    // wait for a slow listing.
+    // A new leader cannot see the unfinished upload of the former one. And no daemon delays a snapshot for a
+    // slow listing. So a daemon without state can miss any snapshot, and a new leader can miss one that has
+    // arrived since it last listed the destination as a standby.
     const isSlow = this.#cluster.faultOf(host.subjectOf(destination)) === 'slow';
+    const electedMs = this.#cluster.leader.sinceMs;
+    const isNewLeader = takenMs - electedMs < 2 * STEP_MS;
     const isUnknown = (scheduled: Scheduled) =>
       (scheduled.host !== host && scheduled.storedMs > takenMs) ||
-      (isSlow && host.stateLostMs >= scheduled.takenMs);
+      (isSlow && host.stateLostMs >= scheduled.takenMs) ||
+      (isSlow && isNewLeader && scheduled.host !== host && scheduled.storedMs > electedMs - 2 * STEP_MS);
     const others = earlier.filter((scheduled) => isInInterval(scheduled) && !isUnknown(scheduled));
     // If the interval was shorter before a reload, all snapshots from then count as one.
     const shorter = others.filter((scheduled) => scheduled.everyMs < everyMs);

@@ -15,6 +15,7 @@ import {
   manifestIn,
   NODE_COUNT,
   type SimulatedCluster,
+  simulatedSnapshotsIn,
 } from '../model/simulated-cluster.ts';
 
 /** Deletes records in Vault, in steps of half an hour. */
@@ -61,17 +62,29 @@ export async function restore(hours: number, isKilled: boolean, cluster: Simulat
   if (!isKilled) await host.call('snapshot');
 }
 
+const CLONE_NODES = ['clone-0', 'clone-1'];
+
 /** Stores one snapshot each in the name of two clones. */
 export async function storeCloneSnapshots(destination: string, cluster: SimulatedCluster): Promise<void> {
   const { leaderHost: host } = cluster;
   const [latest] = host.snapshotsAt(destination);
   if (!latest || !host.hasRunUndisturbed(HOUR_MS, destination)) return;
   const objects = host.objectsAt(destination);
-  for (const node of ['clone-0', 'clone-1']) {
+  for (const node of CLONE_NODES) {
     storeCopy(objects, latest.name, { reason: 'schedule', node, raft_servers: [{ id: node, voter: true }] });
     await pause(1_000, NEVER_ABORTED);
   }
-  await expectAlert('clone', host, destination, cluster);
+  const storedMs = Date.now();
+  // A clone shows when the original continues its own history after the clone's snapshots. A restore rolls
+  // back the sequence numbers that prove this, and they are not compared until ten minutes after it. A real
+  // clone would show at its next snapshot, but these two store no more.
+  const isHiddenByRestore = () => {
+    const next = host.snapshotsAt(destination).findLast(({ takenMs }) => takenMs > storedMs);
+    const fromMs = Math.min(latest.takenMs, storedMs - 10 * MINUTE_MS);
+    return cluster.contents.replacedMs.some((ms) => ms >= fromMs && ms <= (next?.takenMs ?? Date.now()));
+  };
+  const wasAccepted = () => (cluster.cloneAcceptedMs.get(host.subjectOf(destination)) ?? 0) >= storedMs;
+  await expectAlert('clone', host, destination, cluster, () => isHiddenByRestore() || wasAccepted());
 }
 
 /**
@@ -157,7 +170,8 @@ export async function accept(
     if (what === 'missing') acceptMissing(subject, cluster);
     // Where the catalog has nothing to accept yet, the command changes nothing.
     if (what === 'mass-deletion' && catalog?.losses.length) acceptMassDeletion(subject, catalog, cluster);
-    if (what === 'clone' && catalog?.breaks.length) acceptClone(subject, catalog, cluster);
+    if (what === 'clone' && catalog?.breaks.length)
+      acceptClone(subject, host.objectsAt(destination), catalog, cluster);
     const error = await host.call(`accept?what=${what}&destination=${destination}&confirm=all`);
     if (error) cluster.violate(`${host.name} does not accept ${what} at ${destination}: ${error}`);
   }
@@ -178,8 +192,16 @@ function acceptMassDeletion(subject: string, { losses }: Catalog, cluster: Simul
   cluster.acceptedMs.set(subject, Date.now());
 }
 
-function acceptClone(subject: string, { files }: Catalog, cluster: SimulatedCluster): void {
+function acceptClone(subject: string, objects: Objects, { files }: Catalog, cluster: SimulatedCluster): void {
   cluster.endFaults(`clone ${subject}`);
+  // The command only accepts the breaks in the catalog. If a clone has stored snapshots since the catalog was
+  // updated, the operator has not seen them, so they can cause a new alert.
+  const latestCatalogued = files.find((name) => name.endsWith('.snap')) ?? '';
+  const hasUnseenClone = simulatedSnapshotsIn(objects).some(
+    ({ name }) => CLONE_NODES.includes(manifestIn(objects, name).node) && name > latestCatalogued,
+  );
+  if (hasUnseenClone) cluster.break(`clone ${subject}`, 'possible', Number.POSITIVE_INFINITY);
+  cluster.cloneAcceptedMs.set(subject, Date.now());
   for (const name of files) cluster.keep(subject, [name], Date.now() + RELEASED_MS);
 }
 
@@ -188,13 +210,14 @@ const RELEASED_MS = DAY_MS - 20 * MINUTE_MS;
 
 /**
  * Records a problem that the daemons may report. If nothing disturbs the leader for an hour, they must report
- * it.
+ * it, unless `isHidden` says by then that they cannot know of it.
  */
 async function expectAlert(
   topic: string,
   host: SimulatedHost,
   destination: string,
   cluster: SimulatedCluster,
+  isHidden = () => false,
 ): Promise<void> {
   const problem = `${topic} ${host.subjectOf(destination)}`;
   cluster.break(problem, 'possible', Number.POSITIVE_INFINITY);
@@ -203,6 +226,7 @@ async function expectAlert(
   await pause(waitMs, NEVER_ABORTED);
   if (
     cluster.faultOf(problem) &&
+    !isHidden() &&
     host === cluster.leaderHost &&
     host.hasRunUndisturbed(waitMs + HOUR_MS, destination)
   )

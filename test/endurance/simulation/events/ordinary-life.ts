@@ -221,8 +221,14 @@ export class OrdinaryLife {
    */
   async #waitAfterRollback(): Promise<void> {
     const lastMs = this.#cluster.contents.replacedMs.at(-1) ?? 0;
-    const waitMs = lastMs + 13 * HOUR_MS + this.#cluster.intervalMs(DAY_MS) - Date.now();
-    if (waitMs > 0) await pause(waitMs, NEVER_ABORTED);
+    await pauseUntil(lastMs + 13 * HOUR_MS + this.#cluster.intervalMs(DAY_MS));
+    // A disk only gets its next snapshot when its node leads again, which can be days after the rollback.
+    for (const host of this.#cluster.hosts) {
+      const latestFirst = host.snapshotsAt('disk');
+      const firstAfter = latestFirst.findLast(({ takenMs }) => takenMs > lastMs);
+      const hasEarlier = latestFirst.some(({ takenMs }) => takenMs <= lastMs);
+      if (firstAfter && hasEarlier) await pauseUntil(firstAfter.takenMs + 13 * HOUR_MS);
+    }
   }
 
   /** Each night, a staging cluster loses the data that tests have added during the day. */
@@ -282,6 +288,10 @@ export class OrdinaryLife {
 
 /** The secrets in a copy of production. Its daemon has the same canary, but other destinations. */
 const PRODUCTION_SECRETS: SnapshotData['secrets'] = new Map([['canary-sequence', { production: 5_000 }]]);
+
+async function pauseUntil(timeMs: number): Promise<void> {
+  if (timeMs > Date.now()) await pause(timeMs - Date.now(), NEVER_ABORTED);
+}
 
 /** Updates the modification time of all files whose key has this suffix. */
 function touch(objects: Objects, suffix: string): void {

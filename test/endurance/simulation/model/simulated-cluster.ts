@@ -111,6 +111,8 @@ export class SimulatedCluster {
   readonly lost = new Map<string, readonly LostSnapshot[]>();
   /** When someone last accepted a mass deletion, by subject. */
   readonly acceptedMs = new Map<string, number>();
+  /** When someone last accepted a clone, by subject. */
+  readonly cloneAcceptedMs = new Map<string, number>();
   /** The guarantees that the daemons have broken. The simulation passes if there are none. */
   readonly violations = new Set<string>();
   /** The locations whose files move to an archive tier after a day. */

@@ -2,6 +2,7 @@
 // SeaweedFS, MinIO, Garage and Ceph. The other files start servers for Azure, Google Cloud Storage, SFTP,
 // FTPS and AWS Secrets Manager (moto), or create repositories for restic and rustic.
 
+import { readFile } from 'node:fs/promises';
 import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3';
 import type { ServerChild } from '../../helpers/child.ts';
 import { until } from '../../helpers/wait.ts';
@@ -51,16 +52,25 @@ export async function makeBucket(
   }
 }
 
-/** Waits until `probe` gets a status below 500. Rejects if the server's process ends before that. */
+const LOG_LINES_IN_ERROR = 30;
+
+/**
+ * Waits until `probe` gets a status below 500. If the server ends or hangs before that, this kills it and
+ * rejects. The error quotes the end of the log, because the file is gone after a CI run.
+ */
 export async function untilServing(
   name: string,
   child: ServerChild,
   logFile: string,
   probe: () => Promise<{ readonly status: number }>,
+  timeoutMs?: number,
 ): Promise<void> {
-  await until(
-    `${name} to answer, see ${logFile}`,
-    async () => !child.isRunning || (await probe()).status < 500,
-  );
-  if (!child.isRunning) throw new Error(`${name} ended at its start, see ${logFile}`);
+  try {
+    await until(`${name} to answer`, async () => !child.isRunning || (await probe()).status < 500, timeoutMs);
+    if (!child.isRunning) throw new Error(`${name} has ended`);
+  } catch (cause) {
+    await child.kill();
+    const lastLines = (await readFile(logFile, 'utf8')).split('\n').slice(-LOG_LINES_IN_ERROR);
+    throw new Error(`${name} did not start. ${logFile} ends with:\n${lastLines.join('\n')}`, { cause });
+  }
 }

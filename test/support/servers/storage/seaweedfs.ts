@@ -7,11 +7,24 @@ import { sendRequest } from '../../helpers/send-request.ts';
 import { SEAWEEDFS, serverBinary } from '../install/binaries.ts';
 import { type S3Server, untilServing } from './s3-server.ts';
 
+const START_TIMEOUT_MS = 90_000;
+
 /**
  * Starts SeaweedFS. That takes a few seconds, so use one server for all tests of a file. If
  * `checksSignatures` is false, it also accepts requests from a program whose clock the test has advanced.
  */
 export async function startSeaweedfs({ checksSignatures = true } = {}): Promise<S3Server> {
+  try {
+    return await startOnce(checksSignatures);
+  } catch (error) {
+    // In rare cases, SeaweedFS runs but never opens its S3 port. So any failure gets a second attempt, with
+    // new ports and a new directory. The first directory stays, because it has the log.
+    console.warn('starting SeaweedFS again:', error);
+    return await startOnce(checksSignatures);
+  }
+}
+
+async function startOnce(checksSignatures: boolean): Promise<S3Server> {
   const dir = await mkdtemp(join(tmpdir(), 'seaweedfs-'));
   const data = join(dir, 'data');
   await mkdir(data);
@@ -64,9 +77,8 @@ export async function startSeaweedfs({ checksSignatures = true } = {}): Promise<
   const env = { PATH: process.env.PATH, HOME: dir, WEED_MASTER_VOLUME_GROWTH_COPY_1: '1' };
   const child = await ServerChild.start(await serverBinary(SEAWEEDFS), args, logFile, env);
   const endpoint = `http://127.0.0.1:${port}`;
-  await untilServing('SeaweedFS', child, logFile, () =>
-    sendRequest({ method: 'GET', url: `${endpoint}/healthz` }),
-  );
+  const probe = () => sendRequest({ method: 'GET', url: `${endpoint}/healthz` });
+  await untilServing('SeaweedFS', child, logFile, probe, START_TIMEOUT_MS);
   return {
     endpoint,
     ...account,

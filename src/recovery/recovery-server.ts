@@ -5,6 +5,7 @@ import { IdleTimeout } from '../base/async/timeout.ts';
 import type { Fields } from '../base/fields.ts';
 import { Secret } from '../base/secret.ts';
 import { pause, poll } from '../base/time/clock.ts';
+import { MINUTE_MS } from '../base/units.ts';
 import {
   type ErrorCode,
   hasCode,
@@ -26,8 +27,12 @@ const POLL_REQUEST_TIMEOUT_MS = 2_000;
 const POLL_INTERVAL_MS = 200;
 const MAX_UNSEAL_ATTEMPTS = 10;
 /** An upload can be idle for this long, because Vault verifies the whole archive before it responds. */
-const UPLOAD_IDLE_TIMEOUT_MS = 10 * 60_000;
+const UPLOAD_IDLE_TIMEOUT_MS = 10 * MINUTE_MS;
+const APPLY_TIMEOUT_MS = 15 * MINUTE_MS;
+const STUCK_HINT_DELAY_MS = 2 * MINUTE_MS;
 
+const STUCK_HINT =
+  'If its log has "pre-seal teardown starting" but no "pre-seal teardown complete" after that, it is stuck: kill it and start it again';
 const REMOVED_ADVICE =
   'stop the server and empty its data directory. Block its connections to the source cluster, start it, and run this again';
 
@@ -118,6 +123,26 @@ export class RecoveryServer {
     const result = await poll(check, { everyMs: POLL_INTERVAL_MS, timeoutMs: timeoutMs }, this.signal);
     if (result === undefined) throw timeoutError();
     return result;
+  }
+
+  /**
+   * Waits until `check` returns something, and gives the server 15 minutes to apply a snapshot.
+   *
+   * Vault 1.21 deadlocks if a restore stops autopilot while autopilot updates its state. From outside, that
+   * looks like a slow restore, so after a while, this prints how the operator can tell the difference.
+   */
+  async pollUntilApplied(
+    check: () => Promise<string | undefined>,
+    timeoutError: () => SnapshotError,
+    print?: (line: string) => void,
+  ): Promise<void> {
+    const hint = `still waiting for ${this.address}. ${STUCK_HINT}`;
+    const hintTimer = setTimeout(() => print?.(hint), STUCK_HINT_DELAY_MS);
+    try {
+      await this.pollUntil(check, APPLY_TIMEOUT_MS, timeoutError);
+    } finally {
+      clearTimeout(hintTimer);
+    }
   }
 
   /** Lets the token look itself up, to find out whether the server accepts it. */

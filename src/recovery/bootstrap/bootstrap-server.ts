@@ -39,6 +39,8 @@ interface BootstrapSettings {
   /** The other new nodes. With auto-unseal, they can join before the restore, and can become the leader. */
   readonly peers?: readonly RecoveryServer[];
   readonly checkSoftware?: SoftwareCheck;
+  /** Shows a line to the operator. It is undefined for an isolated server, which nobody could restart. */
+  readonly print?: (line: string) => void;
 }
 
 /** The server that is being bootstrapped, and the other new nodes. */
@@ -81,7 +83,7 @@ export async function checkServer(
 export async function bootstrapServer(
   server: RecoveryServer,
   snapshot: Snapshot,
-  { keys, markerPath, peers = [], checkSoftware }: BootstrapSettings,
+  { keys, markerPath, peers = [], checkSoftware, print }: BootstrapSettings,
 ): Promise<void> {
   const nodes = { server, peers };
   requireMatchingSeal(server, await awaitSealStatus(server), snapshot.seal?.type);
@@ -95,10 +97,10 @@ export async function bootstrapServer(
     requireRecentVersion(server, snapshot, software);
     checkSoftware?.(software);
     await awaitJoiningPeers(nodes, snapshot, temporaryKeys.token);
-    await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys);
+    await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys, print);
   }
 
-  await unsealRestoredServer(nodes, snapshot, keys);
+  await unsealRestoredServer(nodes, snapshot, keys, temporaryKeys);
   await rm(markerPath, { force: true });
 }
 
@@ -309,7 +311,6 @@ async function awaitJoiningPeers({ server, peers }: Nodes, { seal }: Snapshot, t
   await poll(check, { everyMs: JOIN_POLL_INTERVAL_MS, timeoutMs: READY_TIMEOUT_MS }, server.signal);
 }
 
-const APPLY_TIMEOUT_MS = 15 * 60_000;
 /** A server that has received the whole snapshot begins to apply it within this time. */
 const APPLY_START_TIMEOUT_MS = 30_000;
 
@@ -322,23 +323,29 @@ async function uploadAndAwaitRestore(
   { server, peers }: Nodes,
   snapshot: Snapshot,
   temporaryKeys: TemporaryKeys,
+  print: BootstrapSettings['print'],
 ): Promise<void> {
   const leader = await findLeadingNode(server, peers);
   const { failure } = await leader.upload(snapshot, temporaryKeys.token, 'other keys');
 
   const trackEmpty = trackDuration(systemClock);
-  const notAppliedError = () => failure ?? server.makeError('restore_failed', 'did not apply the snapshot');
+  const explainFailure = () => failure ?? notAppliedError(leader);
   const check = async () => {
     const status = await server.status();
     server.throwIfRemoved(status);
     const state = await readDataState(await findLeadingNode(server, peers), temporaryKeys);
     // A server with auto-unseal was unsealed before the upload. So if it is sealed now, assume that applying
-    // the snapshot has sealed it.
+    // the snapshot has sealed it. `unsealRestoredServer` checks that assumption.
     if (state === 'restored' || (status && isWaitingForKms(status))) return 'applied';
-    if (trackEmpty(state === 'empty') >= APPLY_START_TIMEOUT_MS) throw notAppliedError();
+    if (trackEmpty(state === 'empty') >= APPLY_START_TIMEOUT_MS) throw explainFailure();
     return undefined;
   };
-  await server.pollUntil(check, APPLY_TIMEOUT_MS, notAppliedError);
+  await leader.pollUntilApplied(check, explainFailure, print);
+}
+
+function notAppliedError(server: RecoveryServer): SnapshotError {
+  const advice = `${CHECK_LOG_ADVICE}, then run this again`;
+  return server.makeError('restore_failed', 'did not apply the snapshot', advice);
 }
 
 const OTHER_KMS_ADVICE =
@@ -349,6 +356,7 @@ async function unsealRestoredServer(
   nodes: Nodes,
   snapshot: Snapshot,
   keys: readonly Secret[],
+  temporaryKeys: TemporaryKeys,
 ): Promise<void> {
   const { server } = nodes;
   const { manifest } = snapshot;
@@ -357,6 +365,12 @@ async function unsealRestoredServer(
   if (status.sealed && usesShamir) await enterUnsealKeys(server, status, snapshot, keys);
 
   const leader = await awaitActiveNode(nodes, usesShamir);
+  if (!usesShamir) {
+    // A restart also seals such a server for a moment. After that, it would still be the temporary cluster.
+    const tokenState = await ignoreFailure(leader.checkToken(temporaryKeys.token), server.signal);
+    if (tokenState === 'valid') throw notAppliedError(leader);
+  }
+
   const { cluster_id: clusterId } = await awaitSealStatus(leader);
   if (manifest && clusterId !== manifest.cluster_id) {
     const fact = `is cluster ${clusterId}, not ${manifest.cluster_id} from the snapshot`;

@@ -190,7 +190,7 @@ async function restoreAndUnseal(
   snapshot: Snapshot,
 ): Promise<void> {
   const checkSoftware = makeProductCheck(snapshot, options);
-  const settings = { keys: recovery.unseal.keys, markerPath, peers, checkSoftware };
+  const settings = { keys: recovery.unseal.keys, markerPath, peers, checkSoftware, print: recovery.print };
   try {
     await bootstrapServer(server, snapshot, settings);
   } catch (error) {

@@ -109,9 +109,6 @@ function isRefusalByVault({ code, httpStatus = 0 }: SnapshotError): boolean {
   return httpStatus >= 300 && httpStatus < 500 && code !== 'vault_unreachable';
 }
 
-const APPLY_TIMEOUT_MS = 15 * MINUTE_MS;
-const HINT_DELAY_MS = 2 * MINUTE_MS;
-
 /**
  * Waits until the cluster rejects `proof`, a token that only exists in the state from before the restore.
  * Throws if the cluster keeps accepting that token for `graceMs`. `failure` is the upload's error, if any.
@@ -149,12 +146,9 @@ async function awaitOldStateGone(
     return new SnapshotError('restore_failed', `${address}: ${fact}`);
   };
 
-  const hint = `still waiting for ${address}. If its log ends with "pre-seal teardown starting", restart it`;
-  const hintTimer = setTimeout(() => recovery.print(hint), HINT_DELAY_MS);
   try {
-    await server.pollUntil(checkState, APPLY_TIMEOUT_MS, timeoutError);
+    await server.pollUntilApplied(checkState, timeoutError, recovery.print);
   } finally {
-    clearTimeout(hintTimer);
     for (const peer of peers) peer.server.close();
   }
 }

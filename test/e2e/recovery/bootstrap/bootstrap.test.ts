@@ -411,6 +411,42 @@ itConcurrent(
   },
 );
 
+itConcurrent('does not mistake the restart of a server with auto-unseal for a restore', async () => {
+  const cluster = await startAutoUnsealed();
+  onTestFinished(() => cluster.remove());
+  await mountSecret(cluster.source);
+  await cluster.source.write('app/secret', { value: 'kept' });
+  const extraConfig = await readFile(cluster.sealFile, 'utf8');
+  const server = await emptyVaultForTest({ nodeId: 'new', extraConfig });
+
+  // The first upload is accepted but not applied. Then the server is sealed for a moment, as after a restart.
+  let phase: 'before the upload' | 'restarting' | 'running again' = 'before the upload';
+  const proxy = await proxyForTest(server.address, (exchange) => {
+    if (phase === 'before the upload' && isRestore(exchange)) {
+      phase = 'restarting';
+      return exchange.respond(204, {}, '');
+    }
+    if (phase !== 'restarting' || exchange.path !== '/v1/sys/seal-status') return passThrough(exchange);
+    phase = 'running again';
+    const status = JSON.stringify({ ...SEAL_STATUS, type: 'transit', sealed: true });
+    return exchange.respond(200, { 'content-type': 'application/json' }, status);
+  });
+  const host = await prepareHost(server, { addr: proxy.address, recovery: {} }, cluster.source);
+  // Without a manifest, there is no cluster ID that could reveal the mistake.
+  const { local_storage } = JSON.parse(await readFile(join(host.fixture.directory, 'snapshot.json'), 'utf8'));
+  await rm(join(local_storage.path, 'manifests'), { recursive: true });
+
+  const failed = await host.bootstrap();
+  expect(failed.code, failed.stderr).toBe(1);
+  expect(failed.stderr).toContain('did not apply the snapshot; the server does not have the snapshot yet');
+  expect(failed.stderr).toContain("check the server's log, then run this again");
+
+  const output = await host.bootstrap();
+  expect(output, output.stderr).toMatchObject({ code: 0, rows: [{ result: 'restored' }] });
+  const { json } = await server.request('GET', 'app/secret', undefined, cluster.source.rootToken);
+  expect(json.data).toEqual({ value: 'kept' });
+});
+
 itConcurrent('uses an older snapshot if the latest is damaged, but a drill fails', async () => {
   const fixture = await createRecoveryFixture(source);
   const older = await fixture.take();

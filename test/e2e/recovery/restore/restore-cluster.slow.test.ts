@@ -11,6 +11,7 @@ import {
   runUndo,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
+import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
@@ -18,52 +19,62 @@ import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binarie
 import { startCluster, type VaultCluster } from '../../../support/servers/vault/cluster.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
+// On a busy machine, the leader must not step down during a restore.
+const CLUSTER_OPTIONS = { shares: 3, threshold: 2, performanceMultiplier: 4 };
+
+it('"restore" changes nothing if the version is too old or a node is not healthy', async () => {
+  const cluster = await startCluster(3, CLUSTER_OPTIONS);
+  onTestFinished(() => cluster.remove());
+  const leader = await cluster.leader();
+  const clusterName = await clusterNameOf(leader);
+  await mountSecret(leader);
+
+  const fixture = await createRecoveryFixture(leader);
+  await leader.write('app/secret', { value: 'kept' });
+  const manifestFile = join(fixture.destination, 'manifests', `${await fixture.take()}.json`);
+  const manifest = JSON.parse(await readFile(manifestFile, 'utf8')) as Manifest;
+  const otherProduct = TESTED_SERVER === OPENBAO ? 'vault' : 'openbao';
+  for (const change of [{ server_version: '99.0.0' }, { product: otherProduct }]) {
+    await writeFile(manifestFile, JSON.stringify({ ...manifest, ...change }));
+    const output = await runRestore(fixture, '--confirm', clusterName);
+    expect(output, output.stderr).toMatchObject({ code: 5, problems: [{ subject: 'version' }] });
+  }
+  await writeFile(manifestFile, JSON.stringify(manifest));
+  expect((await runRestore(fixture)).stderr).toContain(`add --confirm ${clusterName}`);
+  expect((await runRestore(fixture, '--dry-run')).summary).toContain(
+    'nothing was changed: this was a dry run',
+  );
+  const [stoppedNode] = await cluster.followers();
+  await stoppedNode!.kill();
+  await until('the cluster to notice it', async () => {
+    const { problems } = await runRestore(fixture, '--dry-run');
+    return problems.some(
+      ({ subject, message }) => subject === 'health' && message.includes(stoppedNode!.settings.nodeId),
+    );
+  });
+  await stoppedNode!.start();
+  await stoppedNode!.unseal();
+  expect(await secretOf(leader)).toBe('kept');
+  expect(await fixture.call(['list', '--json', '--config', fixture.config])).toMatchObject({
+    rows: [{ state: 'verified' }],
+  });
+});
+
 describe('restore with a three-node cluster', () => {
   let cluster: VaultCluster;
   let leader: VaultNode;
   let clusterName: string;
 
   beforeAll(async () => {
-    // On a busy machine, the leader must not step down during a restore.
-    cluster = await startCluster(3, { shares: 3, threshold: 2, performanceMultiplier: 4 });
+    // Autopilot only runs on the leader, where it occasionally makes Vault deadlock during a restore. OpenBao
+    // keeps it. deadlock.nightly.test.ts provokes that deadlock on a single node.
+    cluster = await startCluster(3, { ...CLUSTER_OPTIONS, leaderHasAutopilot: TESTED_SERVER === OPENBAO });
     leader = await cluster.leader();
     clusterName = await clusterNameOf(leader);
     await mountSecret(leader);
   });
 
   afterAll(() => cluster?.remove());
-
-  it('changes nothing if the version is too old or a node is not healthy', async () => {
-    const fixture = await createRecoveryFixture(leader);
-    await leader.write('app/secret', { value: 'kept' });
-    const manifestFile = join(fixture.destination, 'manifests', `${await fixture.take()}.json`);
-    const manifest = JSON.parse(await readFile(manifestFile, 'utf8')) as Manifest;
-    const otherProduct = TESTED_SERVER === OPENBAO ? 'vault' : 'openbao';
-    for (const change of [{ server_version: '99.0.0' }, { product: otherProduct }]) {
-      await writeFile(manifestFile, JSON.stringify({ ...manifest, ...change }));
-      const output = await runRestore(fixture, '--confirm', clusterName);
-      expect(output, output.stderr).toMatchObject({ code: 5, problems: [{ subject: 'version' }] });
-    }
-    await writeFile(manifestFile, JSON.stringify(manifest));
-    expect((await runRestore(fixture)).stderr).toContain(`add --confirm ${clusterName}`);
-    expect((await runRestore(fixture, '--dry-run')).summary).toContain(
-      'nothing was changed: this was a dry run',
-    );
-    const [stoppedNode] = await cluster.followers();
-    await stoppedNode!.kill();
-    await until('the cluster to notice it', async () => {
-      const { problems } = await runRestore(fixture, '--dry-run');
-      return problems.some(
-        ({ subject, message }) => subject === 'health' && message.includes(stoppedNode!.settings.nodeId),
-      );
-    });
-    await stoppedNode!.start();
-    await stoppedNode!.unseal();
-    expect(await secretOf(leader)).toBe('kept');
-    expect(await fixture.call(['list', '--json', '--config', fixture.config])).toMatchObject({
-      rows: [{ state: 'verified' }],
-    });
-  });
 
   it('restores the leader, lists the nodes to restart, and prints a command that undoes the restore', async () => {
     const policy = 'path "*" { capabilities = ["create", "read", "update", "list", "sudo"] }';

@@ -8,6 +8,8 @@ export interface ClusterOptions
   extends Pick<VaultOptions, 'shares' | 'threshold' | 'performanceMultiplier' | 'extraConfig' | 'binary'> {
   /** The certificate must contain the addresses of all nodes: 127.0.0.2, 127.0.0.3 and so on. */
   readonly tls?: ServerTls;
+  /** Whether the first node runs autopilot. Without it, the other nodes can vote as soon as they join. */
+  readonly leaderHasAutopilot?: boolean;
 }
 
 /** A raft cluster. Each node has its own loopback address, from 127.0.0.2. */
@@ -63,12 +65,13 @@ export class VaultCluster {
 
 /** Starts a cluster, and waits until all nodes are unsealed and can vote. The first node is the leader. */
 export async function startCluster(size = 3, options: ClusterOptions = {}): Promise<VaultCluster> {
-  const first = await startVault({ ...options, hasAutopilot: size > 1, ip: '127.0.0.2', nodeId: 'node-1' });
+  const { leaderHasAutopilot: hasAutopilot = size > 1 } = options;
+  const first = await startVault({ ...options, hasAutopilot, ip: '127.0.0.2', nodeId: 'node-1' });
   const nodes = [first];
   try {
     // By default, a new node can only vote after ten seconds, and a node that lags by a thousand entries is
     // unhealthy, which tests reach quickly.
-    if (size > 1)
+    if (hasAutopilot)
       await first.write('sys/storage/raft/autopilot/configuration', {
         server_stabilization_time: '1s',
         max_trailing_logs: 100_000,
@@ -83,7 +86,8 @@ export async function startCluster(size = 3, options: ClusterOptions = {}): Prom
       nodes.push(node);
       await join(node, first, options.tls);
     }
-    if (size > 1) await until(`${size} healthy voters`, async () => (await healthyVoters(first)) === size);
+    if (hasAutopilot)
+      await until(`${size} healthy voters`, async () => (await healthyVoters(first)) === size);
     return new VaultCluster(nodes);
   } catch (error) {
     await new VaultCluster(nodes).remove();

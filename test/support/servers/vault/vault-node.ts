@@ -22,6 +22,8 @@ export interface VaultNodeSettings {
    * take longer.
    */
   readonly performanceMultiplier?: number | undefined;
+  /** How often autopilot updates its state. The default is `1s`. */
+  readonly autopilotUpdateInterval?: string | undefined;
   /** HCL that is added to the `listener` block. */
   readonly listener?: string | undefined;
   /** HCL that is appended to the configuration. */
@@ -205,6 +207,7 @@ export class VaultNode {
       clusterPort,
       tls,
       performanceMultiplier = 1,
+      autopilotUpdateInterval = '1s',
       extraConfig = '',
     } = this.settings;
     const listener = [`address = "${ip}:${port}"`, `cluster_address = "${ip}:${clusterPort}"`];
@@ -226,7 +229,7 @@ storage "raft" {
   path = "${dir}"
   node_id = "${nodeId}"
   performance_multiplier = ${performanceMultiplier}
-  autopilot_update_interval = "1s"
+  autopilot_update_interval = "${autopilotUpdateInterval}"
   autopilot_reconcile_interval = "2s"
 }
 listener "tcp" {

@@ -23,10 +23,11 @@ export interface VaultOptions {
   /** Raft's `performance_multiplier`. With a higher value, a slow leader keeps its role longer. */
   readonly performanceMultiplier?: number;
   /**
-   * Autopilot is needed if other nodes join. It is off by default, because Vault 1.21 can hang if autopilot
-   * runs during a restore.
+   * Autopilot tracks the health of the nodes, and lets a new node vote once it is stable. It is off by
+   * default, because Vault 1.21 can deadlock if autopilot runs during a restore.
    */
   readonly hasAutopilot?: boolean;
+  readonly autopilotUpdateInterval?: string;
   readonly extraConfig?: string;
   readonly listener?: string;
   /** The path of the server binary. By default, it is that of `TESTED_SERVER`. */
@@ -43,6 +44,7 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     tls,
     performanceMultiplier,
     hasAutopilot = false,
+    autopilotUpdateInterval,
     extraConfig,
     listener,
   } = options;
@@ -62,6 +64,7 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     clusterPort,
     tls,
     performanceMultiplier,
+    autopilotUpdateInterval,
     extraConfig,
     listener,
     env,

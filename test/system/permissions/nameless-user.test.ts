@@ -8,6 +8,7 @@ import { FakeS3 } from '../../support/fakes/s3/fake-s3.ts';
 import { createCliFixture, startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { ROOT } from '../../support/repository/root.ts';
+import { bucketSettings } from '../../support/servers/storage/s3-server.ts';
 import '../../support/program/program.ts';
 
 it('takes a snapshot as a user without a name or home directory, as in many containers', async () => {
@@ -20,13 +21,8 @@ it('takes a snapshot as a user without a name or home directory, as in many cont
 it('reads from S3 as such a user, like the temporary user of the drill timer', async () => {
   const s3 = await FakeS3.start();
   onTestFinished(() => s3.stop());
-  const aws_storage = {
-    s3_bucket: 'snapshots',
-    s3_endpoint: s3.endpoint,
-    s3_force_path_style: true,
-    access_key_id: 'id',
-    secret_access_key: 'secret',
-  };
+  const server = { endpoint: s3.endpoint, accessKeyId: 'id', secretAccessKey: 'secret' };
+  const aws_storage = bucketSettings(server, 'snapshots');
   const { address } = await startFakeLeader();
   const { config } = await createCliFixture({ settings: { addr: address, aws_storage } });
   await runAsNamelessUser('list', '--config', config).catch(() => undefined);

@@ -28,6 +28,8 @@ const request = async (method: string, path: string) =>
 const write = async (path: string, body: object) => await (await cluster.leader()).write(path, body);
 const recover = (host: RecoveryFixture, args: readonly string[], answer?: () => Promise<string>) =>
   host.call(['recover', '--json', '--config', host.config, ...args], {}, answer);
+const recoverEngine = async (host: RecoveryFixture, mount: string) =>
+  await recover(host, [mount, '--yes', '--confirm', await clusterNameOf(await cluster.leader())]);
 
 /** Any node can win an election. So each host has its own disk, and takes a snapshot at the current leader. */
 function createHost(hostname: string, canary?: string): Promise<RecoveryFixture> {
@@ -105,8 +107,7 @@ it('names the node that led while a recovery saved the current state on this hos
   await request('DELETE', 'sys/mounts/saved');
   await cluster.stepDown();
   // This stores a snapshot from the new leader's term on the disk of the old leader.
-  const confirmFlags = ['--yes', '--confirm', await clusterNameOf(await cluster.leader())];
-  expect(await recover(firstHost, ['saved/', ...confirmFlags])).toMatchObject({ code: 0 });
+  expect(await recoverEngine(firstHost, 'saved/')).toMatchObject({ code: 0 });
   await write('app/saved', { password: 'new' });
   await thirdHost.take();
   await request('DELETE', 'app/saved');
@@ -126,8 +127,7 @@ it('sees no gap after a snapshot that a recovery has saved, if no other node has
   await write('app/no-gap', { password: 'old' });
   await host.take();
   await request('DELETE', 'sys/mounts/no-gap');
-  const confirmFlags = ['--yes', '--confirm', await clusterNameOf(await cluster.leader())];
-  expect(await recover(host, ['no-gap/', ...confirmFlags])).toMatchObject({ code: 0 });
+  expect(await recoverEngine(host, 'no-gap/')).toMatchObject({ code: 0 });
   await request('DELETE', 'app/no-gap');
   await cluster.stepDown();
   await host.take();
@@ -154,7 +154,7 @@ it('records the paths of the engines when it saves the current state without a d
   await leader.write('disabled/db', { password: 'old' });
   await host.take();
   await request('DELETE', 'sys/mounts/disabled');
-  await recover(host, ['disabled/', '--yes', '--confirm', await clusterNameOf(leader)]);
+  await recoverEngine(host, 'disabled/');
 
   const manifests = join(host.destination, 'manifests');
   const latest = (await readdir(manifests))

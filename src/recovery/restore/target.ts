@@ -8,7 +8,7 @@
 
 import { isIP } from 'node:net';
 import type { Secret } from '../../base/secret.ts';
-import { pause, systemClock } from '../../base/time/clock.ts';
+import { pause, poll, systemClock } from '../../base/time/clock.ts';
 import { hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
@@ -55,8 +55,9 @@ export async function inspectTarget(
 
   const { appliedIndex } = await findLeader([server.server], systemClock, server.signal);
   const nodes = (await run(api.raftConfiguration())).data.config.servers;
-  const haStatus = await ignoreCodes(run(api.haStatus()), 'vault_denied');
   const unhealthyNodes = nodes.length === 1 ? [] : await findUnhealthyNodes(nodes, run, recovery);
+  const healthyCount = nodes.length - (unhealthyNodes?.length ?? 0);
+  const nodeUrls = await ignoreCodes(findNodeUrls(healthyCount, run, recovery), 'vault_denied');
   return {
     server,
     token,
@@ -66,7 +67,7 @@ export async function inspectTarget(
     nodeIds: nodes.map((node) => node.node_id),
     unhealthyNodes,
     standbys: nodes.filter((node) => !node.leader).map(nameOfNode),
-    nodeUrls: (haStatus?.nodes ?? []).map((node) => node.api_address).filter((url) => url !== ''),
+    nodeUrls: nodeUrls ?? [],
   };
 }
 
@@ -106,6 +107,29 @@ async function findUnhealthyNodes(
     if (toSnapshotError(error).httpStatus === 404) return [];
     throw error;
   }
+}
+
+const NODE_LIST_POLL = { everyMs: 500, timeoutMs: 30_000 };
+
+/**
+ * Returns the URLs of the nodes, so that the restore can find the next leader if this one crashes. The leader
+ * only lists the standbys that have recently contacted it, and some are missing for a while after a restore
+ * or an election. So this waits until it lists `expectedCount` nodes. If the time is up first, it returns the
+ * nodes that are listed, because they are only needed after a crash.
+ */
+async function findNodeUrls(
+  expectedCount: number,
+  run: RunCommand,
+  { signal }: Recovery,
+): Promise<readonly string[]> {
+  let urls: readonly string[] = [];
+  const readUrls = async () => {
+    const { nodes } = await run(api.haStatus());
+    urls = nodes.map((node) => node.api_address).filter((url) => url !== '');
+    return nodes.length >= expectedCount ? 'complete' : undefined;
+  };
+  await poll(readUrls, NODE_LIST_POLL, signal);
+  return urls;
 }
 
 /**

@@ -136,9 +136,16 @@ describe('restore with a three-node cluster', () => {
       await leader.kill();
       exchange.cut();
     };
-    const proxy = await proxyForTest(leader.address, (exchange) =>
-      isRestore(exchange) ? crashAfterUpload(exchange) : passThrough(exchange),
-    );
+    // For some seconds after a restore or an election, the leader does not list its standbys. One of them
+    // will be the next leader, so the command must not settle for this first response.
+    const onlyLeader = JSON.stringify({ nodes: [{ active_node: true, api_address: leader.address }] });
+    let hasListedNodes = false;
+    const proxy = await proxyForTest(leader.address, (exchange) => {
+      if (isRestore(exchange)) return crashAfterUpload(exchange);
+      if (exchange.path !== '/v1/sys/ha-status' || hasListedNodes) return passThrough(exchange);
+      hasListedNodes = true;
+      return exchange.respond(200, { 'content-type': 'application/json' }, onlyLeader);
+    });
     await leader.write('app/secret', { value: 'before' });
     const fixture = await createRecoveryFixture(leader, { addr: proxy.address });
     await fixture.take();

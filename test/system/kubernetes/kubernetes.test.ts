@@ -353,7 +353,7 @@ itConcurrent(
     await until('the first snapshot', isGood);
 
     // Delete the leader's pod. New nodes only vote after ten seconds, and an election needs two votes.
-    await until('all servers to vote', async () => (await servers.countVoters()) === 3);
+    await servers.awaitVoters();
     const leader = await servers.leader();
     await operator.kubectl('delete', 'pod', leader);
     await until('another leader', async () => (await servers.leader()) !== leader);

@@ -36,7 +36,7 @@ it.each([
   await servers.install();
   await servers.init();
   await servers.unseal();
-  await until('all servers to vote', async () => (await servers.countVoters()) === 3);
+  await servers.awaitVoters();
   await servers.requestLeader('PUT', 'sys/mounts/app', { type: 'kv', options: { version: '1' } });
   await servers.requestLeader('PUT', 'app/secret', { value: 'kept' });
 

@@ -3,6 +3,11 @@ import { until } from '../../support/helpers/wait.ts';
 import type { Kubernetes } from '../../support/servers/hosts/kubernetes.ts';
 import { type ServerChart, serverChart } from './server-chart.ts';
 
+/** After a node has accepted the keys, it gets this much time to unseal before it gets them again. */
+const UNSEAL_TIMEOUT_MS = 20_000;
+/** Autopilot usually lets a new node vote after ten to twenty seconds. */
+const PROMOTION_TIMEOUT_MS = 90_000;
+
 /** OpenBao or Vault pods, installed like with the official charts. */
 export class ServerSet {
   readonly #kubernetes: Kubernetes;
@@ -61,13 +66,19 @@ export class ServerSet {
 
   /** Unseals each pod as soon as it has joined the cluster. */
   async unseal(pods = this.pods): Promise<void> {
-    for (const pod of pods)
-      await until(`${pod} to be unsealed`, async () => {
-        const { json } = await this.request(pod, 'GET', 'sys/seal-status');
-        if (json.initialized !== true || json.sealed !== true) return json.sealed === false;
-        for (const key of this.keys.slice(0, 2)) await this.request(pod, 'PUT', 'sys/unseal', { key });
-        return false;
-      });
+    for (const pod of pods) await until(`${pod} to be unsealed`, () => this.#tryUnseal(pod));
+  }
+
+  async #tryUnseal(pod: string): Promise<boolean> {
+    const readStatus = async () => (await this.request(pod, 'GET', 'sys/seal-status')).json;
+    const { initialized, sealed } = await readStatus();
+    if (initialized !== true || sealed !== true) return sealed === false;
+
+    for (const key of this.keys.slice(0, 2)) await this.request(pod, 'PUT', 'sys/unseal', { key });
+    // A node that joins stays sealed for a moment after the last key. If OpenBao gets the keys again in that
+    // moment, it unseals twice, and runs all tasks of a standby twice.
+    const isUnsealed = async () => (await readStatus()).sealed === false;
+    return await until(`${pod} to use the keys`, isUnsealed, UNSEAL_TIMEOUT_MS);
   }
 
   /** Sends a request to one pod. `path` does not include `/v1/`. */
@@ -105,6 +116,37 @@ export class ServerSet {
     const { config } = await this.requestLeader('GET', 'sys/storage/raft/configuration');
     const { servers } = config as { readonly servers: readonly { readonly voter: boolean }[] };
     return servers.filter(({ voter }) => voter).length;
+  }
+
+  /**
+   * Waits until all nodes of a new cluster can vote. In rare cases, that does not happen, and the cause is
+   * unknown. Then this prints the state of the servers, and restarts them once.
+   */
+  async awaitVoters(): Promise<void> {
+    const canAllVote = async () => (await this.countVoters()) === this.pods.length;
+    try {
+      await until('all servers to vote', canAllVote, PROMOTION_TIMEOUT_MS);
+    } catch (error) {
+      console.warn('restarting the servers:', error, await this.#describe());
+      for (const pod of this.pods) {
+        await this.#kubernetes.kubectl('delete', '--namespace', this.#namespace, 'pod', pod);
+        await this.unseal([pod]);
+      }
+      await until('all servers to vote after a restart', canAllVote);
+    }
+  }
+
+  /** Returns the state of the pods and of autopilot, and the end of each server's log. */
+  async #describe(): Promise<string> {
+    const kubectl = (...args: readonly string[]) =>
+      this.#kubernetes.kubectl('--namespace', this.#namespace, ...args);
+    const autopilot = this.request(this.pods[0]!, 'GET', 'sys/storage/raft/autopilot/state');
+    const parts = [
+      kubectl('get', 'pods'),
+      autopilot.then(({ text }) => text),
+      ...this.pods.map((pod) => kubectl('logs', pod, '--prefix', '--tail=30')),
+    ];
+    return (await Promise.all(parts.map((part) => part.catch(String)))).join('\n');
   }
 
   async leader(): Promise<string> {

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -17,8 +18,8 @@ export async function startSeaweedfs({ checksSignatures = true } = {}): Promise<
   try {
     return await startOnce(checksSignatures);
   } catch (error) {
-    // In rare cases, SeaweedFS runs but never opens its S3 port. So any failure gets a second attempt, with
-    // new ports and a new directory. The first directory stays, because it has the log.
+    // If one of its services cannot start, SeaweedFS runs but never opens its S3 port. So any failure gets a
+    // second attempt, with new ports and a new directory. The first directory stays, because it has the log.
     console.warn('starting SeaweedFS again:', error);
     return await startOnce(checksSignatures);
   }
@@ -47,7 +48,7 @@ async function startOnce(checksSignatures: boolean): Promise<S3Server> {
     's3.port',
     's3.port.grpc',
   ] as const;
-  const ports = await freePorts('127.0.0.1', services.length);
+  const ports = await freePortsWithoutSockets(services.length);
   const port = ports[services.indexOf('s3.port')];
   const listen = [
     '-ip=127.0.0.1',
@@ -83,6 +84,24 @@ async function startOnce(checksSignatures: boolean): Promise<S3Server> {
     endpoint,
     ...account,
     child,
-    stop: () => child.kill().then(() => rm(dir, { recursive: true, force: true })),
+    stop: async () => {
+      await child.kill();
+      for (const path of [dir, ...ports.flatMap(socketsOf)]) await rm(path, { recursive: true, force: true });
+    },
   };
+}
+
+/** Returns the sockets that SeaweedFS might create for a port. They are always in /tmp, and survive a kill. */
+function socketsOf(port: number): readonly string[] {
+  return ['master', 'volume', 'filer', 's3'].map((service) => `/tmp/seaweedfs-${service}-grpc-${port}.sock`);
+}
+
+/** Returns free ports that have no leftover socket. SeaweedFS hangs if another user has left one. */
+async function freePortsWithoutSockets(count: number): Promise<readonly number[]> {
+  const ports: number[] = [];
+  while (ports.length < count) {
+    const candidates = await freePorts('127.0.0.1', count - ports.length);
+    ports.push(...candidates.filter((port) => !socketsOf(port).some((path) => existsSync(path))));
+  }
+  return ports;
 }

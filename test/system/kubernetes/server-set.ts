@@ -32,24 +32,9 @@ export class ServerSet {
 
   /** Deletes the pods with all their data. */
   async destroy(): Promise<void> {
-    const { name } = this.#chart;
-    await this.#kubernetes.kubectl(
-      'delete',
-      '--namespace',
-      this.#namespace,
-      'statefulset',
-      name,
-      '--cascade=foreground',
-    );
+    await this.#kubectl('delete', 'statefulset', this.#chart.name, '--cascade=foreground');
     const claims = this.pods.map((pod) => `data-${pod}`);
-    await this.#kubernetes.kubectl(
-      'delete',
-      '--namespace',
-      this.#namespace,
-      'persistentvolumeclaims',
-      ...claims,
-      '--ignore-not-found',
-    );
+    await this.#kubectl('delete', 'persistentvolumeclaims', ...claims, '--ignore-not-found');
   }
 
   async init(): Promise<void> {
@@ -129,7 +114,7 @@ export class ServerSet {
     } catch (error) {
       console.warn('restarting the servers:', error, await this.#describe());
       for (const pod of this.pods) {
-        await this.#kubernetes.kubectl('delete', '--namespace', this.#namespace, 'pod', pod);
+        await this.#kubectl('delete', 'pod', pod);
         await this.unseal([pod]);
       }
       await until('all servers to vote after a restart', canAllVote);
@@ -138,13 +123,11 @@ export class ServerSet {
 
   /** Returns the state of the pods and of autopilot, and the end of each server's log. */
   async #describe(): Promise<string> {
-    const kubectl = (...args: readonly string[]) =>
-      this.#kubernetes.kubectl('--namespace', this.#namespace, ...args);
     const autopilot = this.request(this.pods[0]!, 'GET', 'sys/storage/raft/autopilot/state');
     const parts = [
-      kubectl('get', 'pods'),
+      this.#kubectl('get', 'pods'),
       autopilot.then(({ text }) => text),
-      ...this.pods.map((pod) => kubectl('logs', pod, '--prefix', '--tail=30')),
+      ...this.pods.map((pod) => this.#kubectl('logs', pod, '--prefix', '--tail=30')),
     ];
     return (await Promise.all(parts.map((part) => part.catch(String)))).join('\n');
   }
@@ -152,8 +135,10 @@ export class ServerSet {
   async leader(): Promise<string> {
     const selector = `--selector=${this.#chart.name}-active=true`;
     const names = ['--output=jsonpath={.items[*].metadata.name}'];
-    return await until('a leader', () =>
-      this.#kubernetes.kubectl('get', 'pods', '--namespace', this.#namespace, selector, ...names),
-    );
+    return await until('a leader', () => this.#kubectl('get', 'pods', selector, ...names));
+  }
+
+  async #kubectl(...args: readonly string[]): Promise<string> {
+    return await this.#kubernetes.kubectl('--namespace', this.#namespace, ...args);
   }
 }

@@ -11,7 +11,6 @@ import {
   sharedVault,
   startIdleDaemon,
 } from '../../support/fixtures/program-fixture.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { runProgram, startProgram } from '../../support/program/program.ts';
 
 const { vault, role } = await sharedVault();
@@ -50,7 +49,7 @@ it('stops if a second daemon has taken the directory in the meantime', async () 
   program.signal('SIGCONT');
   await program.line(/another daemon uses .* \(already_running\)/);
   expect((await program.ended).code).toBe(75);
-  await until(
+  await secondDaemon.until(
     'a response',
     async () => (await runProgram(['status', '--config', fixture.config])).code === 0,
   );

@@ -9,7 +9,6 @@ import {
   expectCompleteSnapshots,
   type ProgramFixture,
 } from '../../support/fixtures/program-fixture.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { startProgram } from '../../support/program/program.ts';
 import { startCluster, type VaultCluster } from '../../support/servers/vault/cluster.ts';
 import { appRole } from '../../support/servers/vault/vault-data.ts';
@@ -62,7 +61,7 @@ it('follows the leaders of two clusters from another host, even if the configura
   await three.killLeader();
   const countRuns = () => program.lines.filter((line) => /run done.* cluster=three/.test(line)).length;
   const runsBefore = countRuns();
-  await until('two runs on the new leader', async () => countRuns() >= runsBefore + 2);
+  await program.until('two runs on the new leader', async () => countRuns() >= runsBefore + 2);
   expect(program.lines.filter((line) => / error .*cluster=single/.test(line))).toEqual([]);
   program.signal('SIGTERM');
   expect((await program.ended).code).toBe(0);

@@ -14,7 +14,6 @@ import {
   untilSignalsDelivered,
 } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { startProgram } from '../../support/program/program.ts';
 
 /** The upload has started when Vault has sent this many bytes. */
@@ -32,7 +31,7 @@ async function startPausedRun(
   const fixture = await createProgramFixture(proxy.address, role);
   const program = startProgram([...args, '--config', fixture.config]);
   await reached;
-  await until('an upload to be under way', async () =>
+  await program.until('an upload to be under way', async () =>
     (await listTree(fixture.destination)).some((path) => path.startsWith('.partial-')),
   );
   return { fixture, program, release };
@@ -79,7 +78,7 @@ itConcurrent(
 itConcurrent('keeps taking snapshots if its log pipe is closed', async () => {
   const { fixture, program } = await startIdleDaemon(vault.address, role);
   program.closeLog();
-  await until('another snapshot', async () => {
+  await program.until('another snapshot', async () => {
     program.signal('SIGUSR1');
     return (await snapshotsIn(fixture.destination)).length >= 2;
   });

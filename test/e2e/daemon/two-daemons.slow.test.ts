@@ -9,7 +9,6 @@ import {
   sharedVault,
   startIdleDaemon,
 } from '../../support/fixtures/program-fixture.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { runProgram, startProgram } from '../../support/program/program.ts';
 
 const { vault, role } = await sharedVault();
@@ -21,7 +20,7 @@ it('starts a daemon after another one was killed', async () => {
   program.signal('SIGKILL');
   await program.ended;
   const nextDaemon = startProgram(['--config', fixture.config]);
-  await until(
+  await nextDaemon.until(
     'a response',
     async () => (await runProgram(['status', '--config', fixture.config])).code === 0,
   );

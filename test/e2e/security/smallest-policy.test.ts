@@ -12,7 +12,6 @@ import { takenAt } from '../../../src/snapshot/name.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { type Settings, sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { configurationOf, namesAt } from '../../support/program/destinations.ts';
 import {
   type ProxiedDestination,
@@ -75,7 +74,9 @@ describe('a daemon that can only put, list and delete', () => {
         // The first snapshot can be at the very end of its interval, but a whole interval lies between it and
         // the third.
         expect(timesMs[2]! - timesMs[0]!).toBeGreaterThanOrEqual(INTERVAL_MS);
-        await until('a deletion', async () => daemon.lines.join('\n').includes('"event":"snapshot_pruned"'));
+        await daemon.until('a deletion', async () =>
+          daemon.lines.join('\n').includes('"event":"snapshot_pruned"'),
+        );
         await stopDaemon(daemon);
 
         // A daemon that is stopped might not finish its retention, so a command takes the last snapshot.

@@ -24,7 +24,7 @@ beforeAll(async () => {
   const vitepress = join(ROOT, 'node_modules/vitepress/bin/vitepress.js');
   const preview = [vitepress, 'preview', join(ROOT, 'docs'), '--port', String(port)];
   server = await ServerChild.start(process.execPath, preview, join(directory, 'site.log'));
-  await until('the site', () => isListening(port));
+  await server.untilReady('the site', () => isListening(port));
   url = `http://127.0.0.1:${port}/`;
   browser = await Chromium.start(directory);
 });

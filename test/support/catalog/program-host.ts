@@ -8,7 +8,7 @@ import { dirname, join } from 'node:path';
 import { expect } from 'vitest';
 import type { Settings } from '../fixtures/program-fixture.ts';
 import { scratchDirectory } from '../helpers/scratch.ts';
-import { hourlyButNotNow, until } from '../helpers/wait.ts';
+import { hourlyButNotNow } from '../helpers/wait.ts';
 import {
   type Environment,
   PROGRAM,
@@ -50,6 +50,8 @@ export class ProgramHost {
   variables: Environment = {};
   readonly #hostname: string | undefined;
   #settings: Settings;
+  /** The daemon or the watcher that was started last. */
+  #service: RunningProgram | undefined;
 
   private constructor(directory: string, hostname: string | undefined) {
     this.directory = directory;
@@ -140,16 +142,19 @@ export class ProgramHost {
   }
 
   startDaemon(): RunningProgram {
-    return startProgram(['--config', this.config], this.#env());
+    this.#service = startProgram(['--config', this.config], this.#env());
+    return this.#service;
   }
 
   startWatcher(): RunningProgram {
-    return startProgram(['watch', '--config', this.config], this.#env());
+    this.#service = startProgram(['watch', '--config', this.config], this.#env());
+    return this.#service;
   }
 
   /** Asks the daemon for its status until that matches. */
   async untilStatus(what: string, matches: (status: CommandOutput) => boolean): Promise<CommandOutput> {
-    return await until(`the status to show ${what}`, async () => {
+    if (this.#service === undefined) throw new Error('no daemon was started on this host');
+    return await this.#service.until(`the status to show ${what}`, async () => {
       const status = await this.run('status');
       const hasStarted = !status.problems.some(({ code }) => code === 'no_daemon');
       if (!hasStarted || !matches(status)) throw new Error(JSON.stringify(status));

@@ -1,6 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { chown, open, readdir, readFile } from 'node:fs/promises';
+import { type Check, untilWhileRunning } from './wait.ts';
 
 const SETPRIV = ['/usr/bin/setpriv', '/bin/setpriv'].find((path) => existsSync(path));
 const TERMINATE_TIMEOUT_MS = 10_000;
@@ -48,10 +49,12 @@ export async function unprivileged(
 /** A server process that ends with its parent, even if the parent is killed. */
 export class ServerChild {
   readonly #child: ChildProcess;
+  readonly #logFile: string;
   readonly #exited: Promise<number | null>;
 
-  private constructor(child: ChildProcess) {
+  private constructor(child: ChildProcess, logFile: string) {
     this.#child = child;
+    this.#logFile = logFile;
     this.#exited = new Promise((resolve) => child.once('exit', resolve));
   }
 
@@ -67,7 +70,7 @@ export class ServerChild {
       const [file, wrappedArgs] = dyingWithParent(command, args);
       const child = spawn(file, [...wrappedArgs], { stdio: ['ignore', log.fd, log.fd], env });
       await new Promise((resolve, reject) => child.once('spawn', resolve).once('error', reject));
-      return new ServerChild(child);
+      return new ServerChild(child, logFile);
     } finally {
       await log.close();
     }
@@ -83,6 +86,25 @@ export class ServerChild {
 
   get exited(): Promise<number | null> {
     return this.#exited;
+  }
+
+  async readLog(): Promise<string> {
+    return await readFile(this.#logFile, 'utf8').catch(String);
+  }
+
+  /** Waits until `check` succeeds. If the server ends before that, this fails at once and quotes its log. */
+  async until<T>(what: string, check: Check<T>): Promise<T> {
+    return await untilWhileRunning(this, what, check);
+  }
+
+  /** Waits like `until`, and kills a server that does not become ready, because no test will stop it. */
+  async untilReady<T>(what: string, check: Check<T>): Promise<T> {
+    try {
+      return await this.until(what, check);
+    } catch (error) {
+      await this.kill();
+      throw error;
+    }
   }
 
   signal(name: NodeJS.Signals): void {
@@ -108,8 +130,7 @@ export class ServerChild {
  * Returns the PID of the first process in the namespaces that `unshare` has created, or undefined if that
  * process has not started yet.
  */
-export async function findInitPid({ pid, isRunning }: ServerChild): Promise<string | undefined> {
-  if (!isRunning) throw new Error('it ended at its start');
+export async function findInitPid({ pid }: ServerChild): Promise<string | undefined> {
   if ((await readFile(`/proc/${pid}/comm`, 'utf8')) !== 'unshare\n') return undefined;
   return /^\d+/.exec(await readFile(`/proc/${pid}/task/${pid}/children`, 'utf8'))?.[0];
 }

@@ -12,7 +12,7 @@ import { createInterface } from 'node:readline';
 import { NEVER_ABORTED, withTimeout } from '../../../src/base/async/timeout.ts';
 import { dyingWithParent } from '../helpers/child.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
-import { WAIT_TIMEOUT_MS } from '../helpers/wait.ts';
+import { type Check, untilWhileRunning, WAIT_TIMEOUT_MS } from '../helpers/wait.ts';
 import { ROOT } from '../repository/root.ts';
 
 export const PROGRAM = join(ROOT, 'bin/vault-snapshotd');
@@ -82,6 +82,19 @@ export class RunningProgram {
 
   get pid(): number {
     return this.#child.pid ?? 0;
+  }
+
+  get isRunning(): boolean {
+    return !this.#hasEnded;
+  }
+
+  readLog(): string {
+    return this.lines.join('\n');
+  }
+
+  /** Waits until `check` succeeds. If the program ends before that, this fails at once and quotes its log. */
+  async until<T>(what: string, check: Check<T>): Promise<T> {
+    return await untilWhileRunning(this, what, check);
   }
 
   signal(name: NodeJS.Signals): void {

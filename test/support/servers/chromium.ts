@@ -2,7 +2,6 @@ import { once } from 'node:events';
 import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { ServerChild } from '../helpers/child.ts';
-import { until } from '../helpers/wait.ts';
 import { CHROMIUM, serverBinary } from './install/binaries.ts';
 
 const FLAGS = [
@@ -64,7 +63,7 @@ export class Chromium {
         FONTCONFIG_PATH: directory,
       },
     );
-    const [port, path] = await until('the port of the browser', async () => {
+    const [port, path] = await child.untilReady('the port of the browser', async () => {
       const lines = (await readFile(join(profile, 'DevToolsActivePort'), 'utf8')).split('\n');
       return lines.length === 2 && lines;
     });

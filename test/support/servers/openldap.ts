@@ -6,7 +6,6 @@ import { ServerChild } from '../helpers/child.ts';
 import { freePorts, isListening } from '../helpers/ports.ts';
 import { scratchDirectory } from '../helpers/scratch.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
-import { until } from '../helpers/wait.ts';
 
 export const PEOPLE = 'ou=people,dc=test';
 
@@ -40,6 +39,6 @@ export async function startOpenldap(user: string, password: string): Promise<str
     join(directory, 'slapd.log'),
   );
   onTestFinished(() => child.kill());
-  await until('OpenLDAP to answer', async () => await isListening(port!));
+  await child.until('OpenLDAP to answer', async () => await isListening(port!));
   return address;
 }

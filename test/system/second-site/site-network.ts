@@ -10,7 +10,6 @@ import { pipeline } from 'node:stream';
 import { promisify } from 'node:util';
 import { onTestFinished } from 'vitest';
 import { ServerChild } from '../../support/helpers/child.ts';
-import { until } from '../../support/helpers/wait.ts';
 
 const run = promisify(execFile);
 
@@ -35,7 +34,7 @@ export class SiteNetwork {
     const holder = await ServerChild.start('unshare', ['--net', 'sleep', 'infinity'], '/dev/null');
     onTestFinished(() => holder.kill());
     const readProgram = () => readFile(`/proc/${holder.pid}/comm`, 'utf8');
-    await until('a network namespace', async () => (await readProgram()) === 'sleep\n');
+    await holder.until('a network namespace', async () => (await readProgram()) === 'sleep\n');
     const network = new SiteNetwork(prefix, holder.pid);
     const device = `site-${holder.pid}`;
     await run('sh', [

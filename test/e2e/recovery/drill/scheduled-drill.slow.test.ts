@@ -2,7 +2,6 @@ import { expect, it } from 'vitest';
 import { ProgramHost, stopDaemon } from '../../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../../support/catalog/snapshot-directory.ts';
 import { sharedVault } from '../../../support/fixtures/program-fixture.ts';
-import { until } from '../../../support/helpers/wait.ts';
 import { serverBinary, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 
 const { vault } = await sharedVault();
@@ -15,7 +14,10 @@ it('runs a restore drill on its schedule, and records it at the destination', as
   await host.configure({ drill_schedule: '2s' });
 
   const daemon = host.startDaemon();
-  const record = await until('the record of a drill', async () => (await directory.records(/^drill-/))[0]);
+  const record = await daemon.until(
+    'the record of a drill',
+    async () => (await directory.records(/^drill-/))[0],
+  );
   await stopDaemon(daemon);
 
   // The daemon has no unseal keys.

@@ -9,7 +9,6 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { promisify } from 'node:util';
 import { findInitPid, ServerChild } from '../../helpers/child.ts';
-import { until } from '../../helpers/wait.ts';
 import { systemdRoot } from './systemd-root.ts';
 
 const run = promisify(execFile);
@@ -52,20 +51,15 @@ export class BootedSystemd {
     const child = networkNamespace
       ? await ServerChild.start('nsenter', [`--net=${networkNamespace}`, script, ...args], log)
       : await ServerChild.start(script, args, log);
-    try {
-      const init = await until(`the first process of the system, see ${log}`, async () => {
-        const pid = await findInitPid(child);
-        return pid !== undefined && (await readFile(`/proc/${pid}/comm`, 'utf8')) === 'systemd\n' && pid;
-      });
-      const booted = new BootedSystemd(child, directory, init);
-      // The command has a timeout, because systemctl waits forever if it runs too early in the boot.
-      const state = async () => (await booted.run('timeout', '2', 'systemctl', 'is-system-running')).stdout;
-      await until(`the system to boot, see ${log}`, async () => /running|degraded/.test(await state()));
-      return booted;
-    } catch (error) {
-      await child.kill();
-      throw new Error(await readFile(log, 'utf8'), { cause: error });
-    }
+    const init = await child.untilReady('the first process of the system', async () => {
+      const pid = await findInitPid(child);
+      return pid !== undefined && (await readFile(`/proc/${pid}/comm`, 'utf8')) === 'systemd\n' && pid;
+    });
+    const booted = new BootedSystemd(child, directory, init);
+    // The command has a timeout, because systemctl waits forever if it runs too early in the boot.
+    const state = async () => (await booted.run('timeout', '2', 'systemctl', 'is-system-running')).stdout;
+    await child.untilReady('the system to boot', async () => /running|degraded/.test(await state()));
+    return booted;
   }
 
   /** Runs a command as root, and resolves even if it fails. */

@@ -59,7 +59,7 @@ export class Kubernetes {
     const script = join(import.meta.dirname, 'boot-kubernetes.sh');
     const child = await ServerChild.start(script, [directory, programs, node, host], log);
     try {
-      const init = await until('the first process of Kubernetes', () => findInitPid(child));
+      const init = await child.until('the first process of Kubernetes', () => findInitPid(child));
       const device = `k8s-${network}`;
       await run('ip', ['link', 'add', device, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', init]);
       await run('ip', ['address', 'add', `${host}/24`, 'dev', device]);
@@ -75,11 +75,11 @@ export class Kubernetes {
   }
 
   async #prepare(): Promise<void> {
-    await until('containerd to start', () => this.#runOnNode(['ctr', 'version']));
+    await this.#child.until('containerd to start', () => this.#runOnNode(['ctr', 'version']));
     // The pause container keeps the namespaces of a pod.
     const entrypoint = ['/bin/busybox', 'sleep', 'infinity'];
     await this.addImage({ name: 'pause:1', program: '/bin/busybox', entrypoint });
-    await until('the node to register', () => this.kubectl('get', 'node/node'));
+    await this.#child.until('the node to register', () => this.kubectl('get', 'node/node'));
     await this.apply([STORAGE_CLASS, ...VOLUMES.map(volume)]);
     await this.kubectl('wait', '--for=condition=Ready', 'node/node', '--timeout=180s');
     this.#enforcePolicies().catch((error: unknown) => {

@@ -6,7 +6,6 @@ import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
 import { scratchDirectory } from '../../helpers/scratch.ts';
 import { onTestFinished } from '../../helpers/test-end.ts';
-import { until } from '../../helpers/wait.ts';
 import { cacheDirectory, createOnce } from '../install/cache.ts';
 import { downloadDebianPackages } from '../install/debian-packages.ts';
 
@@ -54,7 +53,7 @@ export async function startRegistry(): Promise<Registry> {
     join(directory, 'log'),
   );
   onTestFinished(() => child.kill());
-  await until(
+  await child.until(
     'the registry to answer',
     async () => (await fetch(`http://${address}/v2/`).catch(() => undefined))?.ok === true,
   );

@@ -12,7 +12,6 @@ import {
 import type { ServerTls } from '../../helpers/certificates.ts';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts, isListening } from '../../helpers/ports.ts';
-import { until } from '../../helpers/wait.ts';
 
 /** The public account of the emulator. Its key is in the documentation of Azurite. */
 export const AZURITE_ACCOUNT = 'devstoreaccount1';
@@ -48,10 +47,7 @@ export async function startAzurite({ tls }: AzuriteOptions = {}): Promise<Azurit
   const secure = tls === undefined ? [] : ['--cert', tls.certFile, '--key', tls.keyFile, '--oauth', 'basic'];
   const log = join(dir, 'azurite.log');
   const child = await ServerChild.start(process.execPath, [main, ...quiet, ...listen, ...secure], log);
-  await until(`Azurite to listen, see ${log}`, async () => {
-    return child.isRunning ? await isListening(port) : 'ended';
-  });
-  if (!child.isRunning) throw new Error(`Azurite has ended, see ${log}`);
+  await child.untilReady('Azurite to listen', () => isListening(port));
   const endpoint = `${tls === undefined ? 'http' : 'https'}://127.0.0.1:${port}/${AZURITE_ACCOUNT}`;
   const options: StoragePipelineOptions & { readonly agent?: Agent } =
     tls === undefined ? {} : { agent: new Agent({ ca: readFileSync(tls.caFile) }) };

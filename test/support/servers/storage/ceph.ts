@@ -10,7 +10,6 @@ import { promisify } from 'node:util';
 import { NEVER_ABORTED, timedOut, withTimeout } from '../../../../src/base/async/timeout.ts';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
-import { sendRequest } from '../../helpers/send-request.ts';
 import { WAIT_TIMEOUT_MS } from '../../helpers/wait.ts';
 import { CEPH } from '../install/binaries.ts';
 import { installServer } from '../install/install.ts';
@@ -74,7 +73,7 @@ export async function startCeph(): Promise<S3Server> {
   await run('radosgw-admin', 'user', 'create', '--uid', 'test', '--display-name', 'test', ...keys);
   const gateway = await start('radosgw');
   const endpoint = `http://127.0.0.1:${port}`;
-  await untilServing('Ceph', gateway, logFile, () => sendRequest({ method: 'GET', url: endpoint }));
+  await untilServing(gateway, endpoint);
   return {
     endpoint,
     ...ACCOUNT,

@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
-import { until } from '../../helpers/wait.ts';
 import { FAKE_GCS, serverBinary } from '../install/binaries.ts';
 
 interface BucketOptions {
@@ -39,12 +38,10 @@ export async function startFakeGcs(): Promise<FakeGcs> {
     await child.kill();
     await rm(dir, { recursive: true });
   };
-  try {
-    await until('fake-gcs-server', async () => (await fetch(`${endpoint}/_internal/healthcheck`)).ok);
-  } catch (error) {
-    await stop();
-    throw error;
-  }
+  await child.untilReady(
+    'fake-gcs-server to respond',
+    async () => (await fetch(`${endpoint}/_internal/healthcheck`)).ok,
+  );
   return { endpoint, stop, createBucket: (name, options = {}) => createBucket(endpoint, name, options) };
 }
 

@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import ssh2 from 'ssh2';
 import { ServerChild, unprivileged } from '../../helpers/child.ts';
 import { freePorts, isListening } from '../../helpers/ports.ts';
-import { until } from '../../helpers/wait.ts';
 import { RCLONE, serverBinary } from '../install/binaries.ts';
 
 /** A server on loopback where one user can store files. */
@@ -149,10 +148,8 @@ export async function startIn(
   program: string,
   args: readonly string[],
 ) {
-  const log = join(directory, 'log');
-  const child = await ServerChild.start(program, args, log);
-  await until(`${program} to listen, see ${log}`, async () => !child.isRunning || (await isListening(port)));
-  if (!child.isRunning) throw new Error(`${program} has ended, see ${log}`);
+  const child = await ServerChild.start(program, args, join(directory, 'log'));
+  await child.untilReady(`${program} to listen`, () => isListening(port));
   return {
     port,
     files,

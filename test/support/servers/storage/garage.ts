@@ -6,8 +6,6 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
-import { sendRequest } from '../../helpers/send-request.ts';
-import { until } from '../../helpers/wait.ts';
 import { GARAGE, serverBinary } from '../install/binaries.ts';
 import { type S3Server, untilServing } from './s3-server.ts';
 
@@ -42,10 +40,10 @@ api_bind_addr = "127.0.0.1:${port}"
   const env = { PATH: process.env.PATH, HOME: dir, GARAGE_CONFIG_FILE: configFile };
   const child = await ServerChild.start(binary, ['server'], logFile, env);
   const endpoint = `http://127.0.0.1:${port}`;
-  await untilServing('Garage', child, logFile, () => sendRequest({ method: 'GET', url: endpoint }));
+  await untilServing(child, endpoint);
 
   const garage = async (...args: string[]) => (await promisify(execFile)(binary, args, { env })).stdout;
-  await until(`Garage to accept commands, see ${logFile}`, () => garage('status'));
+  await child.untilReady('Garage to accept commands', () => garage('status'));
   const [nodeId = ''] = (await garage('node', 'id', '--quiet')).split('@');
   await garage('layout', 'assign', '--zone', 'test', '--capacity', '100G', nodeId);
   await garage('layout', 'apply', '--version', '1');

@@ -4,7 +4,6 @@ import { join } from 'node:path';
 import type { ServerTls } from '../../helpers/certificates.ts';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
-import { sendRequest } from '../../helpers/send-request.ts';
 import { MINIO, serverBinary } from '../install/binaries.ts';
 import { type S3Server, untilServing } from './s3-server.ts';
 
@@ -48,8 +47,7 @@ export async function startMinio({ tls, domain }: MinioOptions = {}): Promise<Mi
   const endpoint = `${tls === undefined ? 'http' : 'https'}://127.0.0.1:${port}`;
   const serve = async () => {
     const started = await ServerChild.start(binary, args, logFile, env);
-    const isReady = () => sendRequest({ method: 'GET', url: `${endpoint}/minio/health/ready`, tls });
-    await untilServing('minio', started, logFile, isReady);
+    await untilServing(started, `${endpoint}/minio/health/ready`, tls);
     return started;
   };
   let child = await serve();

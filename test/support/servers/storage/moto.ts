@@ -4,7 +4,6 @@ import { dirname, join } from 'node:path';
 import { SecretsManagerClient } from '@aws-sdk/client-secrets-manager';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
-import { until } from '../../helpers/wait.ts';
 import { MOTO, serverBinary } from '../install/binaries.ts';
 
 export const MOTO_REGION = 'eu-central-1';
@@ -34,12 +33,7 @@ export class Moto {
       await child.kill();
       await rm(directory, { recursive: true });
     });
-    try {
-      await until('moto', () => moto.enforcePolicies(false).then(() => true));
-    } catch (error) {
-      await moto.stop();
-      throw error;
-    }
+    await child.untilReady('moto to respond', () => moto.enforcePolicies(false).then(() => true));
     return moto;
   }
 

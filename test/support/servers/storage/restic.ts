@@ -4,7 +4,6 @@ import { join } from 'node:path';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
 import { sendRequest } from '../../helpers/send-request.ts';
-import { until } from '../../helpers/wait.ts';
 
 /**
  * `CONFIG` and `KEY` are the two files of an empty repository. With a key from `restic init`, each command
@@ -38,7 +37,7 @@ export async function serveRepository(
     ['serve', 'restic', '--addr', address, ...flags, path],
     `${path}.log`,
   );
-  await until(
+  await child.untilReady(
     'rclone to answer',
     async () => (await sendRequest({ method: 'HEAD', url: `http://${address}/config` })).status !== 404,
   );

@@ -2,10 +2,10 @@
 // SeaweedFS, MinIO, Garage and Ceph. The other files start servers for Azure, Google Cloud Storage, SFTP,
 // FTPS and AWS Secrets Manager (moto), or create repositories for restic and rustic.
 
-import { readFile } from 'node:fs/promises';
 import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3';
+import type { ServerTls } from '../../helpers/certificates.ts';
 import type { ServerChild } from '../../helpers/child.ts';
-import { until } from '../../helpers/wait.ts';
+import { sendRequest } from '../../helpers/send-request.ts';
 
 /** A real server with the S3 API. It starts without buckets. */
 export interface S3Server {
@@ -52,25 +52,8 @@ export async function makeBucket(
   }
 }
 
-const LOG_LINES_IN_ERROR = 30;
-
-/**
- * Waits until `probe` gets a status below 500. If the server ends or hangs before that, this kills it and
- * rejects. The error quotes the end of the log, because the file is gone after a CI run.
- */
-export async function untilServing(
-  name: string,
-  child: ServerChild,
-  logFile: string,
-  probe: () => Promise<{ readonly status: number }>,
-  timeoutMs?: number,
-): Promise<void> {
-  try {
-    await until(`${name} to answer`, async () => !child.isRunning || (await probe()).status < 500, timeoutMs);
-    if (!child.isRunning) throw new Error(`${name} has ended`);
-  } catch (cause) {
-    await child.kill();
-    const lastLines = (await readFile(logFile, 'utf8')).split('\n').slice(-LOG_LINES_IN_ERROR);
-    throw new Error(`${name} did not start. ${logFile} ends with:\n${lastLines.join('\n')}`, { cause });
-  }
+/** Waits until a server that has just started responds to this URL with a status below 500. */
+export async function untilServing(child: ServerChild, url: string, tls?: ServerTls): Promise<void> {
+  const isServing = async () => (await sendRequest({ method: 'GET', url, tls })).status < 500;
+  await child.untilReady(`a response from ${url}`, isServing);
 }

@@ -4,11 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
-import { sendRequest } from '../../helpers/send-request.ts';
 import { SEAWEEDFS, serverBinary } from '../install/binaries.ts';
 import { type S3Server, untilServing } from './s3-server.ts';
-
-const START_TIMEOUT_MS = 90_000;
 
 /**
  * Starts SeaweedFS. That takes a few seconds, so use one server for all tests of a file. If
@@ -78,8 +75,7 @@ async function startOnce(checksSignatures: boolean): Promise<S3Server> {
   const env = { PATH: process.env.PATH, HOME: dir, WEED_MASTER_VOLUME_GROWTH_COPY_1: '1' };
   const child = await ServerChild.start(await serverBinary(SEAWEEDFS), args, logFile, env);
   const endpoint = `http://127.0.0.1:${port}`;
-  const probe = () => sendRequest({ method: 'GET', url: `${endpoint}/healthz` });
-  await untilServing('SeaweedFS', child, logFile, probe, START_TIMEOUT_MS);
+  await untilServing(child, `${endpoint}/healthz`);
   return {
     endpoint,
     ...account,

@@ -87,7 +87,7 @@ export async function startCluster(size = 3, options: ClusterOptions = {}): Prom
       await join(node, first, options.tls);
     }
     if (hasAutopilot)
-      await until(`${size} healthy voters`, async () => (await healthyVoters(first)) === size);
+      await first.until(`${size} healthy voters`, async () => (await healthyVoters(first)) === size);
     return new VaultCluster(nodes);
   } catch (error) {
     await new VaultCluster(nodes).remove();

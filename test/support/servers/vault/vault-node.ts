@@ -5,7 +5,7 @@ import { promisify } from 'node:util';
 import type { ServerTls } from '../../helpers/certificates.ts';
 import { ServerChild } from '../../helpers/child.ts';
 import { sendRequest, type TestResponse } from '../../helpers/send-request.ts';
-import { until } from '../../helpers/wait.ts';
+import type { Check } from '../../helpers/wait.ts';
 
 const run = promisify(execFile);
 
@@ -73,11 +73,14 @@ export class VaultNode {
       this.logFile,
       this.#env(),
     );
-    await until(`${this.settings.nodeId} to answer, see ${this.logFile}`, async () => {
-      if (!this.isRunning) return 'ended';
-      return (await this.request('GET', 'sys/seal-status')).status === 200;
-    });
-    if (!this.isRunning) throw new Error(`${this.settings.nodeId} ended at its start, see ${this.logFile}`);
+    const isResponding = async () => (await this.request('GET', 'sys/seal-status')).status === 200;
+    await this.#child.untilReady(`${this.settings.nodeId} to respond`, isResponding);
+  }
+
+  /** Waits until `check` succeeds. If the node ends before that, this fails at once and quotes its log. */
+  async until<T>(what: string, check: Check<T>): Promise<T> {
+    if (this.#child === undefined) throw new Error(`${this.settings.nodeId} was never started`);
+    return await this.#child.until(what, check);
   }
 
   async init(shares: number, threshold: number): Promise<void> {
@@ -104,7 +107,7 @@ export class VaultNode {
       const { status, text } = await this.request('PUT', 'sys/unseal', { key });
       if (status !== 200) throw new Error(`unseal: ${status} ${text}`);
     }
-    await until(`${this.settings.nodeId} to serve`, () => this.#isServing());
+    await this.until(`${this.settings.nodeId} to serve`, () => this.#isServing());
   }
 
   async seal(): Promise<void> {
@@ -147,7 +150,7 @@ export class VaultNode {
    * and after conflicts with concurrent writes.
    */
   async write(path: string, body: unknown = {}): Promise<Record<string, unknown>> {
-    const { status, json, text } = await until(`${this.settings.nodeId} to be active`, async () => {
+    const { status, json, text } = await this.until(`${this.settings.nodeId} to be active`, async () => {
       const response = await this.request('PUT', path, body, this.rootToken);
       const isNotReady =
         response.status === 307 ||
@@ -160,7 +163,7 @@ export class VaultNode {
 
   /** Takes a snapshot, and retries while a new OpenBao leader is not ready. This only works without TLS. */
   async snapshot(): Promise<Buffer> {
-    return await until(`${this.settings.nodeId} to send a snapshot`, async () => {
+    return await this.until(`${this.settings.nodeId} to send a snapshot`, async () => {
       const headers = { 'X-Vault-Token': this.rootToken };
       const response = await fetch(`${this.address}/v1/sys/storage/raft/snapshot`, { headers });
       if (!response.ok) throw new Error(`${response.status} ${await response.text()}`);

@@ -69,13 +69,8 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     listener,
     env,
   });
-  try {
-    await node.start();
-    return node;
-  } catch (error) {
-    await node.kill();
-    throw error;
-  }
+  await node.start();
+  return node;
 }
 
 /** Starts a single node, initializes it and unseals it. Remove it with `removeVault`. */

@@ -1,5 +1,5 @@
-// Runs the storage contract on the S3 servers that operators run themselves: MinIO, Garage and Ceph.
-// `s3.nightly.test.ts` repeats it with the other checksums.
+// Runs the storage contract on Garage and Ceph, two S3 servers that operators run themselves.
+// `minio.slow.test.ts` runs it on MinIO, and `s3.nightly.test.ts` repeats it with the other checksums.
 
 import { randomBytes } from 'node:crypto';
 import { buffer } from 'node:stream/consumers';
@@ -16,7 +16,6 @@ import {
 import { sha256Hex } from '../../../support/helpers/sha256.ts';
 import { startCeph } from '../../../support/servers/storage/ceph.ts';
 import { startGarage } from '../../../support/servers/storage/garage.ts';
-import { startMinio } from '../../../support/servers/storage/minio.ts';
 import { adminClient, makeBucket, type S3Server } from '../../../support/servers/storage/s3-server.ts';
 import { newBucket, openBucket, s3Destination } from '../../../support/storage/buckets.ts';
 import { describeBucket } from '../../../support/storage/contract.ts';
@@ -36,10 +35,6 @@ function useServer(start: () => Promise<S3Server>) {
   afterAll(() => server.stop());
   return (block: DestinationOptions['block'] = {}) => openBucket(server, block);
 }
-
-describe('on MinIO', () => {
-  describeBucket('S3 on MinIO', useServer(startMinio));
-});
 
 // Garage 2.2 and Ceph 16 ignore `If-None-Match` when they complete an upload.
 describe('on Garage', () => {

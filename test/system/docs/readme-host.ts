@@ -1,5 +1,5 @@
 import { cp, mkdir, writeFile } from 'node:fs/promises';
-import { basename } from 'node:path';
+import { relative } from 'node:path';
 import { Authority } from '../../support/helpers/certificates.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
@@ -58,9 +58,11 @@ export class ReadmeHost {
     return host;
   }
 
-  /** Copies this checkout with its build results into the user's home directory. */
+  /** Copies this checkout with its executable into the user's home directory. */
   async copyCheckout(): Promise<void> {
-    const filter = (path: string) => !/^(node_modules|\.git|dist\..*)$/.test(basename(path));
+    // Other tests can replace the packages and the scratch directories of builds during the copy.
+    const excluded = /^(node_modules|\.git|dist\..*|packages(\..*)?)$/;
+    const filter = (path: string) => !excluded.test(relative(ROOT, path));
     await cp(ROOT, this.system.path(CHECKOUT), { recursive: true, filter });
     await this.system.must('chown', '-R', `${USER}:`, CHECKOUT);
   }

@@ -4,7 +4,7 @@ set -eu
 
 echo 'These tests mount file systems, create namespaces and boot systemd. They need root on Debian. Missing packages will be installed.' >&2
 if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-  echo 'This is a different system or user. Run "npm test" instead.' >&2
+  echo 'You are not root, or this is not Debian. Run "npm test" instead.' >&2
   exit 69
 fi
 # Debian's Go is too old.

@@ -20,7 +20,7 @@ make_system() {
   rm -rf "$new"
   debootstrap --variant=minbase --no-check-gpg --include=ca-certificates,procps trixie "$new" "$mirror"
   cp /etc/resolv.conf "$new/etc/"
-  # Settings for access to the mirror.
+  # The new system needs this host's settings to reach the mirror.
   cp -r /etc/apt/apt.conf.d/. "$new/etc/apt/apt.conf.d/"
   rm -f "$new"/etc/apt/apt.conf.d/{*docker*,20packagekit,50appstream}
   if [ -d /etc/apt/auth.conf.d ]; then cp -r /etc/apt/auth.conf.d "$new/etc/apt/"; fi
@@ -43,7 +43,7 @@ case $kind in
     caps=-all,+chown,+dac_override,+fowner,+fsetid,+kill,+setgid,+setuid,+setpcap,+net_bind_service,+net_raw,+sys_chroot,+mknod,+audit_write,+setfcap
     enter=(setpriv "--bounding-set=$caps" --inh-caps=-all chroot "$root")
     ;;
-  *) echo "plain-machine.sh: user or container, not $kind" >&2; exit 2 ;;
+  *) echo "plain-machine.sh: the first argument must be user or container, not $kind" >&2; exit 2 ;;
 esac
 
 # Concurrent runs would use the same mounts.
@@ -54,7 +54,7 @@ work=$(chroot "$root" mktemp -d "$home/clone.XXXXXX")
 trap 'rm -rf "${root:?}$work"' EXIT
 
 git clone --quiet "$here" "$root$work/project"
-# Settings for access to the npm and Python registries.
+# The clone needs this host's settings to reach the npm and Python registries.
 for name in "${trust[@]}"; do
   file=${!name:-}
   if [ -f "$file" ]; then install -D -m 644 "$file" "$root$file"; fi

@@ -1,4 +1,10 @@
-import type { Reporter, TestCase, TestSuite } from 'vitest/node';
+import type { Reporter, SerializedError, TestCase, TestModule, TestSuite } from 'vitest/node';
+
+export interface Failure {
+  readonly name: string;
+  /** The first line of the first error. */
+  readonly message: string;
+}
 
 /**
  * A vitest reporter that prints the failures and totals at the end, so that even a truncated log contains
@@ -6,21 +12,37 @@ import type { Reporter, TestCase, TestSuite } from 'vitest/node';
  */
 export const summaryReporter: Reporter = {
   onTestRunEnd(modules, unhandledErrors) {
-    const tests = modules.flatMap((module) => [...module.children.allTests()]);
-    // A suite fails without a failed test if it is empty or cannot be prepared.
-    const suites = modules.flatMap((module) => [...module.children.allSuites()]);
-    const nameOf = ({ module, fullName }: TestCase | TestSuite) => `${module.moduleId} > ${fullName}`;
-    const failures = [
-      ...tests.map((test) => [nameOf(test), test.result().errors] as const),
-      ...suites.map((suite) => [nameOf(suite), suite.errors()] as const),
-      // Files that failed to load have no tests.
-      ...modules.map((module) => [module.moduleId, module.errors()] as const),
-      ...unhandledErrors.map((error) => ['outside a test', [error]] as const),
-    ].filter(([, errors = []]) => errors.length > 0);
-
-    for (const [name, [error] = []] of failures)
-      console.log(`FAILED ${name.replace(`${process.cwd()}/`, '')}: ${error?.message.split('\n')[0]}`);
-    const passedCount = tests.filter((test) => test.result().state === 'passed').length;
-    console.log(`${passedCount} passed, ${failures.length} failed`);
+    printSummary(passedCountOf(modules), failuresOf(modules, unhandledErrors));
   },
 };
+
+export function printSummary(passedCount: number, failures: readonly Failure[]): void {
+  for (const { name, message } of failures) console.log(`FAILED ${name}: ${message}`);
+  console.log(`${passedCount} passed, ${failures.length} failed`);
+}
+
+export function passedCountOf(modules: readonly TestModule[]): number {
+  return modules.flatMap((module) => [...module.children.allTests('passed')]).length;
+}
+
+export function failuresOf(
+  modules: readonly TestModule[],
+  unhandledErrors: readonly SerializedError[],
+): Failure[] {
+  const tests = modules.flatMap((module) => [...module.children.allTests()]);
+  // A suite fails without a failed test if it is empty or cannot be prepared.
+  const suites = modules.flatMap((module) => [...module.children.allSuites()]);
+  const nameOf = ({ module, fullName }: TestCase | TestSuite) => `${module.relativeModuleId} > ${fullName}`;
+  return [
+    ...tests.flatMap((test) => firstFailure(nameOf(test), test.result().errors)),
+    ...suites.flatMap((suite) => firstFailure(nameOf(suite), suite.errors())),
+    // Files that failed to load have no tests.
+    ...modules.flatMap((module) => firstFailure(module.relativeModuleId, module.errors())),
+    ...unhandledErrors.flatMap((error) => firstFailure('outside a test', [error])),
+  ];
+}
+
+function firstFailure(name: string, errors: readonly SerializedError[] = []): Failure[] {
+  // A thrown value that is not an error has no message.
+  return errors.slice(0, 1).map(({ message = '' }) => ({ name, message: message.split('\n')[0]! }));
+}

@@ -1,4 +1,5 @@
 import { accessSync } from 'node:fs';
+import { CORE_TESTS } from './ci/groups.ts';
 import { runNode } from './run.ts';
 
 const VITEST = ['node_modules/vitest/vitest.mjs', 'run'];
@@ -21,22 +22,6 @@ const SERVER_TESTS = [
   'test/system/storage/ftps-commands',
   'test/endurance/kill-points/',
   'test/endurance/memory',
-];
-
-/**
- * `--core` runs these tests, which take and restore snapshots with a real server. Pull requests also run them
- * with HashiCorp Vault.
- */
-const CORE_TESTS = [
-  'test/integration/vault/real.test.ts',
-  'test/e2e/vault/token-renewal.test.ts',
-  'test/e2e/daemon/failover.test.ts',
-  'test/e2e/daemon/drop-in.test.ts',
-  'test/e2e/storage/several-destinations.test.ts',
-  'test/e2e/recovery/secrets/recover.test.ts',
-  'test/e2e/recovery/restore/restore.test.ts',
-  'test/e2e/recovery/bootstrap/bootstrap.test.ts',
-  'test/e2e/recovery/drill/drill.test.ts',
 ];
 
 /**

@@ -88,6 +88,16 @@ describe('the GitHub workflows', () => {
     expect(commandsOf('nightly.yaml', 'audit')).toMatchObject([{ run: 'npm audit --omit=dev' }]);
   });
 
+  it('run all groups of tests before a release, even those that have not changed', () => {
+    expect(workflowNamed('release.yaml').jobs).toMatchObject({
+      test: { uses: './.github/workflows/nightly.yaml' },
+      publish: { needs: expect.arrayContaining(['test']) },
+    });
+    expect(commandsOf('nightly.yaml', 'test').map(({ run }) => run)).toEqual(
+      expect.arrayContaining(['.ci/run --all', 'npm run test:full']),
+    );
+  });
+
   it('release a chart that already names the image', async () => {
     const charts = await scratchDirectory();
     await cp(join(ROOT, 'charts'), charts, { recursive: true });

@@ -25,7 +25,7 @@ const SERVER_TESTS = [
 ];
 
 /**
- * Builds the program, installs the servers and runs vitest. Without a flag, it runs the project `quick`.
+ * Builds the program, installs the servers and runs vitest. Without a flag, it runs the quick projects.
  *
  * - `--core` only runs the core tests.
  * - `--slow` runs the project `slow`, which does not need root.
@@ -57,8 +57,8 @@ async function main(args: readonly string[]): Promise<number> {
 
   if (isFull) return await runEverything(filters);
   if (isSlow) return await runProjects(['slow'], filters);
-  if (!isOnDebian) return await runProjects(['quick'], filters);
-  return await runProjects(filters.length > 0 ? ['quick', 'slow', 'root'] : ['slow', 'root'], filters);
+  if (!isOnDebian) return await runProjects(['quick*'], filters);
+  return await runProjects(filters.length > 0 ? ['quick*', 'slow', 'root'] : ['slow', 'root'], filters);
 }
 
 async function runProjects(projects: readonly string[], filters: readonly string[]): Promise<number> {

@@ -8,7 +8,7 @@ import { controlSocketPath, sendControlRequest } from '../../src/monitoring/http
 import { takenAt } from '../../src/snapshot/name.ts';
 import type { Status } from '../support/fixtures/example-states.ts';
 import { leftoversIn } from '../support/fixtures/program-fixture.ts';
-import { SeededRandom } from '../support/helpers/seeded-random.ts';
+import { SEED, SeededRandom } from '../support/helpers/seeded-random.ts';
 import { until } from '../support/helpers/wait.ts';
 import { expectCompleteAt, localDestination, type TestDestination } from '../support/program/destinations.ts';
 import { linesOf, READABLE_LOG } from '../support/program/log-lines.ts';
@@ -19,7 +19,7 @@ import { s3Destination } from '../support/storage/buckets.ts';
 import { openStorage } from '../support/storage/open-storage.ts';
 import { BUCKET, type NodeHost, startDaemonWithHostname, startHosts } from './hosts.ts';
 
-const { VAULT_SNAPSHOTD_CHAOS_MINUTES: minutes = '3', VAULT_SNAPSHOTD_CHAOS_SEED: seed = '1' } = process.env;
+const { VAULT_SNAPSHOTD_CHAOS_MINUTES: minutes = '3' } = process.env;
 const INTERVAL_MS = 10_000;
 const RETAINED = 10;
 /** Daemons are killed most often. */
@@ -91,7 +91,7 @@ it(
       ...hosts.map((host) => repeat(() => readStatus(host))),
     ]);
 
-    const random = new SeededRandom(Number(seed));
+    const random = new SeededRandom(SEED);
     /** The times of the delivered snapshots, according to the daemons' logs. */
     const delivered = new Set<string>();
     const collect = ({ daemon }: NodeHost) => {

@@ -1,3 +1,15 @@
+/**
+ * The seed from which random tests choose their cases. It is fixed, so that a test never fails by chance.
+ * Only `npm run test:full` and `npm run fuzz` draw a new one. See "Random tests" in test/README.md.
+ */
+export const SEED = parseSeed(process.env.VAULT_SNAPSHOTD_TEST_SEED || '1');
+
+function parseSeed(text: string): number {
+  if (!/^\d{1,9}$/.test(text))
+    throw new Error(`VAULT_SNAPSHOTD_TEST_SEED must be a number with at most nine digits, not "${text}"`);
+  return Number(text);
+}
+
 /** Generates the same random numbers for the same seed (mulberry32), so that a failure can be reproduced. */
 export class SeededRandom {
   #state: number;

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest';
 import { type Experiment, POSSIBLE_EXPERIMENTS, type Verdict } from '../../endurance/faults/experiments.ts';
 import { runExperiment } from '../../endurance/faults/run-experiment.ts';
 import { Servers, VAULTS, vaultFor } from '../../endurance/faults/servers.ts';
-import { SeededRandom } from '../../support/helpers/seeded-random.ts';
+import { SEED, SeededRandom } from '../../support/helpers/seeded-random.ts';
 
 /**
  * scripts/faults.ts passes the IDs of the experiments to run, and the file that their results are appended
@@ -14,7 +14,6 @@ import { SeededRandom } from '../../support/helpers/seeded-random.ts';
  */
 const { VAULT_SNAPSHOTD_FAULTS: requestedIds, VAULT_SNAPSHOTD_VERDICTS: verdictsFile } = process.env;
 const CONCURRENCY = 6;
-const SEED = 7;
 const SAMPLE_SIZE = process.env.VAULT_SNAPSHOTD_TEST_FULL === '1' ? 6 : 0;
 const TIMEOUT_MS = 5_400_000;
 

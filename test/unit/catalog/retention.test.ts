@@ -5,7 +5,7 @@ import { planRetention } from '../../../src/catalog/retention.ts';
 import { KEEP_ALL, type RetentionPolicy } from '../../../src/configuration/keys/retention.ts';
 import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
 import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
-import { SeededRandom } from '../../support/helpers/seeded-random.ts';
+import { SEED, SeededRandom } from '../../support/helpers/seeded-random.ts';
 import { exampleBreak } from './example-break.ts';
 
 const NOW = new Date('2027-06-01T00:00:00Z');
@@ -476,7 +476,7 @@ describe('retention with a random history and policy', () => {
   }
 
   it.each(
-    Array.from({ length: 40 }, (_, seed) => seed),
+    Array.from({ length: 40 }, (_, index) => SEED + index),
   )('keeps everything in the policy and the latest verified snapshot (seed %i)', (seed) => {
     const { snapshots, policy } = randomCase(seed);
     const deleted = new Set(removedNames(snapshots, policy));

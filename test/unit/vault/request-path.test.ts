@@ -8,6 +8,7 @@ import {
 } from '../../../src/vault/http/request-path.ts';
 import { connect } from '../../../src/vault/http/server.ts';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
+import { SEED } from '../../support/helpers/seeded-random.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 
 it.each([
@@ -58,7 +59,7 @@ it('returns paths that a URL keeps unchanged, and that requireSafeRequest accept
     expect([decodeURIComponent(pathname), search, hash]).toEqual([`/v1/kv/${name}`, '', '']);
     requireSafeRequest({ path });
   });
-  fc.assert(property, { numRuns: 1_000 });
+  fc.assert(property, { seed: SEED, numRuns: 1_000 });
 });
 
 it.each([

@@ -1,9 +1,11 @@
-// Tests that the daemon's Vault credentials appear nowhere, neither during a run nor after it.
+// Tests that the daemon's Vault credentials appear nowhere, neither during a run nor after it. The same goes
+// for the unseal keys and the secrets that a recovery decrypts.
 
 import { readFile } from 'node:fs/promises';
 import { expect, it } from 'vitest';
 import { SnapshotProxy } from '../../support/fakes/vault/snapshot-proxy.ts';
 import { createProgramFixture, sharedVault } from '../../support/fixtures/program-fixture.ts';
+import { createRecoveryFixture, mountSecret, secretOf } from '../../support/fixtures/recovery-fixture.ts';
 import { filesBelow, leaksIn } from '../../support/program/leaks.ts';
 import { runProgram, startProgram } from '../../support/program/program.ts';
 
@@ -31,6 +33,22 @@ it('reveals no secret in logs, arguments, environment or files', async () => {
   expect(leaksIn({ ...duringRun, stdout, stderr, files }, [role.secretId, role.roleId])).toEqual([]);
   // Make sure that the search would find a Vault token.
   expect(leaksIn({ log: `token=${vault.rootToken}` }, [])).toHaveLength(1);
+});
+
+it('reveals neither a recovered secret nor an unseal key in output, logs or files', async () => {
+  const value = 'the-password-of-the-database';
+  await mountSecret(vault);
+  await vault.write('app/secret', { value });
+  const fixture = await createRecoveryFixture(vault, { log: { level: 'debug' } });
+  await fixture.take();
+  await vault.write('app/secret', { value: 'wrong' });
+
+  const output = await fixture.call(['recover', 'app/secret', '--yes', '--json', '--config', fixture.config]);
+
+  expect(await secretOf(vault), output.stderr).toBe(value);
+  const files = await filesBelow(fixture.state, fixture.destination);
+  const outputs = { output: JSON.stringify(output), systemLog: await fixture.logged(), files };
+  expect(leaksIn(outputs, [value, ...vault.keys])).toEqual([]);
 });
 
 it('ignores DEBUG, with which libraries would print their requests', async () => {

@@ -1,10 +1,17 @@
 // Tests one run that delivers to local directories, S3, Google Cloud Storage and Azure at the same time.
 
+import { watch } from 'node:fs';
+import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { afterAll, expect, it } from 'vitest';
+import { SnapshotProxy } from '../../support/fakes/vault/snapshot-proxy.ts';
+import { runCommand } from '../../support/fixtures/cli-fixture.ts';
 import { createProgramFixture, sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { verifyArchiveBuffer } from '../../support/fixtures/verify-archive-buffer.ts';
 import { sha256Hex } from '../../support/helpers/sha256.ts';
+import { onTestFinished } from '../../support/helpers/test-end.ts';
+import { until } from '../../support/helpers/wait.ts';
 import { bytesAt, configurationOf, localDestination, namesAt } from '../../support/program/destinations.ts';
 import { runProgram } from '../../support/program/program.ts';
 import { STORE_NAMES, StorageServers } from '../../support/program/storage-servers.ts';
@@ -88,3 +95,60 @@ it('uploads the alias if the service refuses to copy', async () => {
   );
   expect(await stores.unfinishedUploads(destination)).toEqual([]);
 });
+
+it.each([
+  'unencrypted',
+  'encrypted',
+])('never shows a damaged snapshot at any destination, not even for a moment: %s', async (kind) => {
+  const vaultProxy = await SnapshotProxy.forTest(vault.address);
+  // Only the checksums at the end of the archive reveal this change, long after the uploads have started.
+  vaultProxy.fault = { kind: 'flip', bit: 6_400_003 };
+  const fixture = await createProgramFixture(vaultProxy.address, role);
+  const remotes = await Promise.all(STORE_NAMES.map((name) => stores.newDestination(name)));
+  const completedUploads: string[] = [];
+  for (const { name, proxy } of remotes)
+    proxy.interfere = (request) => {
+      if (request?.upload === 'commit') completedUploads.push(name);
+      return undefined;
+    };
+  const listCreatedFiles = await watchDirectory(fixture.destination);
+  const encrypt =
+    kind === 'encrypted' ? await identityToRecipient(await generateX25519Identity()) : undefined;
+  await fixture.configure({ ...configurationOf(remotes), encrypt });
+
+  const { code, stderr } = await runCommand(['--once', '--config', fixture.config]);
+
+  expect(completedUploads).toEqual([]);
+  expect((await listCreatedFiles()).filter((name) => name.startsWith('raft_snapshot-'))).toEqual([]);
+  expect(code, stderr).toBe(65);
+  expect(stderr).toContain('archive_corrupt');
+});
+
+it('keeps only the latest snapshot in a bucket with a static name', async () => {
+  const bucket = await stores.newDestination('s3');
+  const settings = configurationOf([bucket], { s3: { s3_static_snapshot_name: 'vault' } });
+  const fixture = await createProgramFixture(vault.address, role, settings);
+  const checksums = new Set<string>();
+  for (const value of ['first', 'second']) {
+    await vault.write('filling/value', { value });
+    const { code, stderr } = await runCommand(['--once', '--config', fixture.config]);
+    expect(code, stderr).toBe(0);
+    expect((await namesAt(bucket)).snapshots).toEqual(['vault.snap']);
+    checksums.add(sha256Hex(await bytesAt(bucket, 'vault.snap')));
+  }
+  expect(checksums.size).toBe(2);
+});
+
+/** Creates a directory. The returned function lists every file that has appeared there, even if it is gone. */
+async function watchDirectory(directory: string): Promise<() => Promise<readonly string[]>> {
+  await mkdir(directory);
+  const names: string[] = [];
+  const watcher = watch(directory, (_event, name) => names.push(String(name)));
+  onTestFinished(() => watcher.close());
+  return async () => {
+    // Events arrive in order, so no earlier event is pending once this file is reported.
+    await writeFile(join(directory, 'last'), '');
+    await until('the events of the directory', async () => names.includes('last'));
+    return names;
+  };
+}

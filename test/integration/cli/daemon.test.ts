@@ -23,6 +23,7 @@ import {
 } from '../../support/fixtures/cli-fixture.ts';
 import type { Status } from '../../support/fixtures/example-states.ts';
 import { ok, refused, SEAL_STATUS } from '../../support/fixtures/vault-client-fixture.ts';
+import { freePorts } from '../../support/helpers/ports.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { hourlyButNotNow, until } from '../../support/helpers/wait.ts';
 
@@ -74,7 +75,7 @@ async function startFleet(vault: { readonly address: string }, keysOf = (_name: 
     fixture.configureCluster(name, { addr: `${vault.address}/${name}`, ...keys });
   for (const name of ['one', 'two']) await configureCluster(name);
   const daemon = startDaemonCommand(fixture);
-  for (const name of ['one', 'two']) await until(name, async () => (await fixture.stored(name)).length === 1);
+  for (const name of ['one', 'two']) await until(name, async () => (await fixture.stored(name)).length > 0);
   return {
     fixture,
     configureCluster,
@@ -205,6 +206,15 @@ it('accepts missing snapshots on a host that only runs "watch --once"', async ()
   const accepted = await fixture.call(['accept', 'missing', '--yes'], { logger: '/bin/false' });
   expect(accepted.stdout).toContain(`${nameHoursAgo(1)} is missing`);
   expect((await fixture.call(['watch', '--once'])).code).toBe(0);
+});
+
+it('serves metrics about its snapshots at the configured address', async () => {
+  const [port] = await freePorts('127.0.0.1', 1);
+  await startDaemonWithVault({ listen: { address: `127.0.0.1:${port}` } });
+  const readMetrics = async () => await (await fetch(`http://127.0.0.1:${port}/metrics`)).text();
+  await expect
+    .poll(readMetrics)
+    .toMatch(/^vault_snapshotd_destination_snapshots\{.*destination="local"\} 1$/m);
 });
 
 it('shows in its status that another program uses the port for metrics', async () => {
@@ -402,6 +412,37 @@ it('keeps the old configuration if a reload fails', async () => {
   expect((await runJson(fixture, 'status')).problems).toEqual([]);
   expect((await fixture.call(['snapshot'])).code).toBe(0);
   await until('the new "retain"', async () => (await fixture.stored()).length === 1);
+});
+
+it('takes the snapshots of two clusters at the same time, each into its own directory', async () => {
+  const fixture = await createCliFixture({ destinations: ['one', 'two'] });
+  const downloads = [];
+  for (const name of ['one', 'two']) {
+    const vault = await startFakeLeader();
+    downloads.push(vault.hold('sys/storage/raft/snapshot'));
+    await fixture.configureCluster(name, { addr: vault.address });
+  }
+
+  startDaemonCommand(fixture);
+
+  // Neither Vault responds before both have received their request.
+  for (const { asked } of downloads) await asked;
+  for (const { release } of downloads) release();
+  for (const name of ['one', 'two']) await until(name, async () => (await fixture.stored(name)).length === 1);
+});
+
+it('follows the schedule of each cluster, whether it is an interval or a cron expression', async () => {
+  // The main file has another minute, which is half an hour away.
+  const minute = (new Date().getUTCMinutes() + 20) % 60;
+  const { fixture } = await startFleet(await startFakeLeader(), (name) => ({
+    frequency: name === 'one' ? '1s' : `${minute} * * * *`,
+  }));
+
+  await until('three snapshots of the first cluster', async () => (await fixture.stored('one')).length >= 3);
+
+  expect(await fixture.stored('two')).toHaveLength(1);
+  const { rows } = await runJson(fixture, 'status', '--cluster', 'two');
+  expect(new Date(String(rows[0]?.next)).getUTCMinutes()).toBe(minute);
 });
 
 it('adds, changes and removes clusters while it is running', async () => {

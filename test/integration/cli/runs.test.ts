@@ -3,18 +3,22 @@
 
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { Decrypter, generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { describe, expect, it } from 'vitest';
 import { EXAMPLE_FACTS } from '../../support/fakes/fake-vault.ts';
 import { hang, respondWith, WebReceiver } from '../../support/fakes/web-receiver.ts';
 import {
   createCliFixture,
+  nameHoursAgo,
   normalizeOutput,
   runCommand,
   runJson,
   SECRET,
   startFakeLeader,
 } from '../../support/fixtures/cli-fixture.ts';
+import { createKeyPair } from '../../support/fixtures/signing-keys.ts';
 import { LEADER_STATUS, ok, refused, SEAL_STATUS } from '../../support/fixtures/vault-client-fixture.ts';
+import { verifyArchiveBuffer } from '../../support/fixtures/verify-archive-buffer.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { until } from '../../support/helpers/wait.ts';
 
@@ -125,6 +129,36 @@ describe('--once', () => {
     expect(stderr).toContain('stopped by SIGTERM');
     expect(await fixture.stored()).toEqual([]);
   });
+});
+
+it('stores a snapshot in the age format if a public key is configured', async () => {
+  const vault = await startFakeLeader();
+  const identity = await generateX25519Identity();
+  const encrypt = await identityToRecipient(identity);
+  const fixture = await createCliFixture({ settings: { addr: vault.address, encrypt } });
+  expect((await fixture.call(['--once'])).code).toBe(0);
+
+  const [name = '', ...others] = await fixture.stored();
+  expect({ name, others }).toEqual({ name: expect.stringMatching(/\.snap\.age$/), others: [] });
+  const decrypter = new Decrypter();
+  decrypter.addIdentity(identity);
+  const archive = await decrypter.decrypt(await readFile(join(fixture.folderOf('local'), name)));
+  await verifyArchiveBuffer(Buffer.from(archive));
+});
+
+it('signs a new snapshot, and no longer trusts it after its manifest was changed', async () => {
+  const vault = await startFakeLeader();
+  const file = join(await scratchDirectory(), 'signing-key');
+  await writeFile(file, (await createKeyPair().signingKey.read()).reveal(), { mode: 0o600 });
+  const fixture = await createCliFixture({ settings: { addr: vault.address, signing_key: { file } } });
+  expect((await fixture.call(['--once'])).code).toBe(0);
+  const [name = ''] = await fixture.stored();
+  expect((await runJson(fixture, 'list')).rows).toMatchObject([{ name, state: 'verified' }]);
+
+  const path = join(fixture.folderOf('local'), 'manifests', `${name}.json`);
+  await writeFile(path, JSON.stringify({ ...JSON.parse(await readFile(path, 'utf8')), node: 'forged' }));
+
+  expect((await runJson(fixture, 'list')).rows).toMatchObject([{ name, state: 'unverified' }]);
 });
 
 it('only needs the secret key to read the contents of encrypted snapshots', async () => {
@@ -417,6 +451,34 @@ it('watch --once works without Vault and ignores the state of earlier runs', asy
   );
   // The command prints problems only as part of its result, and does not also log them.
   expect(stderr).toBe('');
+});
+
+it('watch --once fails if the latest snapshot is damaged', async () => {
+  const fixture = await createCliFixture();
+  const bytes = await fixture.put(0);
+  await writeFile(join(fixture.folderOf('local'), nameHoursAgo(0)), bytes.fill(7, 600, 610));
+
+  const { code, problems } = await runJson(fixture, 'watch', '--once');
+
+  expect(problems).toMatchObject([{ destination: 'local', topic: 'damaged' }]);
+  expect(code).toBe(65);
+});
+
+it('watch --once fails if the latest snapshot was encrypted with another key', async () => {
+  const vault = await startFakeLeader();
+  const identity = await generateX25519Identity();
+  const fixture = await createCliFixture({ settings: { addr: vault.address, identity } });
+  const watchSnapshotFor = async (key: string) => {
+    await fixture.configure({ encrypt: await identityToRecipient(key) });
+    expect((await fixture.call(['--once'])).code).toBe(0);
+    return await runJson(fixture, 'watch', '--once');
+  };
+
+  expect(await watchSnapshotFor(identity)).toMatchObject({ code: 0, problems: [] });
+  expect(await watchSnapshotFor(await generateX25519Identity())).toMatchObject({
+    code: 77,
+    problems: [{ destination: 'local', fix: expect.stringContaining('the encryption key has changed') }],
+  });
 });
 
 describe('init', () => {

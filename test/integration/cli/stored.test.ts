@@ -174,18 +174,26 @@ describe('verify', () => {
     { argv: [], storedHoursAgo: [], code: 1, output: 'local: no verified snapshot (not_found)' },
     { argv: ['none.snap'], storedHoursAgo: [0], code: 1, output: 'none.snap: not found at any destination' },
     { argv: ['./none.snap'], storedHoursAgo: [], code: 1, output: './none.snap: no such file' },
-    {
-      argv: ['--max-age', '26h'],
-      storedHoursAgo: [27],
-      code: 4,
-      output: 'the latest snapshot is 27h old, but --max-age is 26h (stale)',
-    },
-    { argv: ['--max-age', '26h'], storedHoursAgo: [25], code: 0, output: 'intact' },
     { argv: ['--sign'], storedHoursAgo: [0], code: 78, output: '"signing_key" is not configured' },
   ])('exits with $code and prints "$output"', async ({ argv, storedHoursAgo, code, output }) => {
     const fixture = await createCliFixture();
     for (const hours of storedHoursAgo) await fixture.put(hours);
     const result = await fixture.call(['verify', ...argv]);
+    expect(result.code).toBe(code);
+    expect(result.stdout + result.stderr).toContain(output);
+  });
+
+  it.each([
+    { hoursAgo: 27, code: 4, output: 'the latest snapshot is 27h old, but --max-age is 26h (stale)' },
+    { hoursAgo: 25, code: 0, output: 'intact' },
+  ])('compares the age of the latest snapshot with --max-age: $hoursAgo hours', async ({
+    hoursAgo,
+    code,
+    output,
+  }) => {
+    const fixture = await createCliFixture();
+    await fixture.put(hoursAgo);
+    const result = await fixture.call(['verify', '--max-age', '26h']);
     expect(result.code).toBe(code);
     expect(result.stdout + result.stderr).toContain(output);
   });
@@ -358,6 +366,21 @@ describe('prune', () => {
       'catalog-0000000001.json',
       ...[1, 0].map((hours) => `${nameHoursAgo(hours)}.json`),
     ]);
+  });
+
+  it('keeps the latest verified snapshot if the newer ones are damaged or have no manifest', async () => {
+    const vault = await startFakeLeader();
+    const fixture = await createCliFixture({ settings: { addr: vault.address, retain: 1 } });
+    for (const hours of [3, 2, 1]) await fixture.put(hours);
+    await damageSnapshot(fixture, 'local', 1);
+    expect((await fixture.call(['verify'])).code).toBe(65);
+    await fixture.put(0, { lacksManifest: true });
+
+    await fixture.call(['prune']);
+
+    const stored = await fixture.stored();
+    expect(stored).toContain(nameHoursAgo(2));
+    expect(stored).not.toContain(nameHoursAgo(3));
   });
 
   it('deletes nothing while the cluster ID is unknown', async () => {

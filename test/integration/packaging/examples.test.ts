@@ -166,6 +166,7 @@ describe('the Helm examples', () => {
     const [values = expect.fail()] = parseExample<ValuesWithSecret>('secrets/values.yaml');
     expect(values.extraVolumes).toMatchObject([{ secret: { secretName: spec.target.name } }]);
     const [{ mountPath }] = values.extraVolumeMounts;
+    expect(spec.data).not.toEqual([]);
     for (const { secretKey } of spec.data)
       expect(values.config.aws_storage[secretKey]).toEqual({ file: `${mountPath}/${secretKey}` });
   });
@@ -191,12 +192,17 @@ describe('the permissions in the examples', () => {
   ])('in $role are for the bucket and service account in $values', ({ values, role }) => {
     const { config, serviceAccount } = (documentedValues().get(values) ?? parseExample(values)[0]) as Values;
     const { aws_storage: s3, google_storage: gcs, azure_storage: azure } = config;
-    const bucketNames = s3
-      ? [`${s3.s3_bucket}/${s3.s3_key_prefix}/*`]
-      : [gcs?.bucket, azure?.account_name, azure?.container_name];
+    const bucketNames: (string | undefined)[] = [];
+    if (s3) bucketNames.push(`${s3.s3_bucket}/${s3.s3_key_prefix}/*`);
+    if (gcs) bucketNames.push(gcs.bucket);
+    if (azure) bucketNames.push(azure.account_name, azure.container_name);
+    expect(bucketNames).not.toEqual([]);
     // Releases with other names reuse the daemon's service account.
     const accountName = serviceAccount?.name ?? 'vault-snapshotd';
-    for (const name of [...bucketNames, accountName]) expect(readExample(role)).toContain(name ?? '');
+    for (const name of [...bucketNames, accountName]) {
+      expect(name).toBeTruthy();
+      expect(readExample(role)).toContain(name);
+    }
   });
 
   it.each([

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { beforeEach, expect, it } from 'vitest';
 import { parseRecipients } from '../../../src/configuration/keys/recipients.ts';
 import { credentialSecret, environmentSecret, fileSecret } from '../../../src/configuration/local-secrets.ts';
+import { loadValid } from '../../support/configuration/load-files.ts';
 import { openSecret } from '../../support/configuration/open-secret.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 
@@ -22,6 +23,18 @@ async function writeSecretFile(text: string, mode = 0o600): Promise<string> {
   await chmod(path, mode);
   return path;
 }
+
+it.each([
+  { kind: 'file', name: () => join(directory, 'secret') },
+  { kind: 'credential', name: () => 'secret' },
+  { kind: 'env', name: () => 'MY_SECRET' },
+])('reads the secret that a configuration refers to with "$kind"', async ({ kind, name }) => {
+  await writeSecretFile(SECRET_TEXT);
+  const settings = { token: { [kind]: name() }, local_storage: { path: '/srv/snapshots' } };
+  const env = { CREDENTIALS_DIRECTORY: directory, MY_SECRET: SECRET_TEXT };
+  const { values } = await loadValid({ 'snapshot.json': settings }, { env });
+  expect((await values.token?.read())?.reveal()).toBe(SECRET_TEXT);
+});
 
 it.each([
   ['hunter2', 'hunter2'],

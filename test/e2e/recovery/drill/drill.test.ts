@@ -3,6 +3,7 @@
 // isolation.
 
 import { expect, it } from 'vitest';
+import { fieldOf } from '../../../../src/base/fields.ts';
 import { createRecoveryFixture, mountSecret } from '../../../support/fixtures/recovery-fixture.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
@@ -25,16 +26,54 @@ it('restores the latest snapshot to an empty server, reads a secret there, and r
   await mountSecret(vault);
   await vault.write('app/secret', { value: 'production' });
   const drill = { server: emptyServer.address, probe: [UNREACHABLE_ADDRESS], paths: ['app/secret'] };
-  const fixture = await createRecoveryFixture(vault, { drill });
+  // The drill has no valid token, so it can only read the secret if it generates one from the unseal key.
+  const token = 'invalid';
+  const fixture = await createRecoveryFixture(vault, { drill, token, canary: 'app/canary' });
   const name = await fixture.take();
 
-  const output = await fixture.call(['drill', '--json', '--config', fixture.config]);
+  const output = await fixture.call(['drill', '--json', '--config', fixture.config], { VAULT_TOKEN: token });
 
   const rows = [{ name, result: 'restored and read' }];
   expect(output, JSON.stringify(output)).toMatchObject({ code: 0, rows, problems: [] });
+  const { data } = (await vault.request('GET', 'app/canary', undefined, vault.rootToken)).json;
+  expect(output.rows[0]?.canary).toBe(new Date(Number(fieldOf(data, 'value')) * 1000).toISOString());
   expect(await fixture.call(['report', '--json', '--config', fixture.config])).toMatchObject({
     code: 0,
     rows,
+  });
+});
+
+it('fails if the restored canary is older than the one that was written before the snapshot', async () => {
+  const [vault, emptyServer] = await Promise.all([vaultForTest(), emptyVaultForTest(ALLOW_GENERATE_ROOT)]);
+  await mountSecret(vault);
+  // Vault gets an old timestamp right before it takes the snapshot, as if it had lost the daemon's write.
+  const proxy = await proxyForTest(vault.address, async (exchange) => {
+    if (exchange.path === '/v1/sys/storage/raft/snapshot') {
+      const { data } = (await vault.request('GET', 'app/canary', undefined, vault.rootToken)).json;
+      await vault.write('app/canary', { value: '1700000000', round_id: fieldOf(data, 'round_id') });
+    }
+    await passThrough(exchange);
+  });
+  const drill = { server: emptyServer.address, probe: [UNREACHABLE_ADDRESS] };
+  const fixture = await createRecoveryFixture(
+    vault,
+    { drill, canary: 'app/canary' },
+    { addr: proxy.address },
+  );
+  await fixture.take();
+
+  const output = await fixture.call(['drill', '--json', '--config', fixture.config]);
+
+  expect(output, JSON.stringify(output)).toMatchObject({
+    code: 1,
+    problems: [
+      {
+        code: 'check_failed',
+        message: expect.stringContaining(
+          'canary app/canary: not the value that was written before the snapshot',
+        ),
+      },
+    ],
   });
 });
 

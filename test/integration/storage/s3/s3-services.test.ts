@@ -440,6 +440,22 @@ describe('options', () => {
     });
   });
 
+  it.each([
+    { block: { s3_server_side_encryption: true }, headers: { 'x-amz-server-side-encryption': 'AES256' } },
+    {
+      block: { s3_options: { SSEKMSKeyId: 'my-key' } },
+      headers: {
+        'x-amz-server-side-encryption': 'aws:kms',
+        'x-amz-server-side-encryption-aws-kms-key-id': 'my-key',
+      },
+    },
+  ])('ask the service to encrypt every object: $block', async ({ block, headers }) => {
+    const { storage, headersOf } = await openService([() => ({ status: 403, code: 'AccessDenied' })], block);
+    for (const role of ['snapshot', 'manifest', 'other'] as const)
+      await expect(put(storage, 'x', { role })).rejects.toThrow();
+    expect(headersOf('create')).toMatchObject([headers, headers, headers]);
+  });
+
   it('only lock and hold snapshots and manifests', async () => {
     const ObjectLockRetainUntilDate = '2099-01-01T00:00:00Z';
     const s3_options = { ObjectLockRetainUntilDate, ObjectLockLegalHoldStatus: 'ON' };

@@ -18,6 +18,7 @@ const REQUIRED = {
   Daemon: [
     'Reads `/etc/vault.d/snapshot.json`',
     'Runs on every node, and takes snapshots on the leader',
+    "Compares the host's IP addresses with the leader's",
     'An interval',
     'A cron expression',
     'Runs never overlap at a destination',
@@ -67,7 +68,8 @@ const REQUIRED = {
   Recovery: [
     'Restore',
     'Scheduled restore drills',
-    'A drill checks a timestamp in Vault',
+    'A drill checks that the timestamp in Vault belongs to the snapshot, but not its age',
+    '`verify --max-age` fails if the latest snapshot is too old',
     'A drill generates a root token from the keys',
     'Records for auditors',
     'Bootstrap of an empty cluster',
@@ -104,7 +106,8 @@ interface Capability {
   readonly area: string;
   readonly name: string;
   readonly page: string;
-  readonly test: string;
+  /** The links to its tests. */
+  readonly tests: readonly string[];
 }
 
 const PAGE = readFileSync(join(ROOT, 'docs/features.md'), 'utf8');
@@ -116,10 +119,22 @@ function readCapabilities(): readonly Capability[] {
     const [area = '', ...lines] = section.split('\n');
     const [_header, _separator, ...rows] = lines.filter((line) => line.startsWith('|'));
     return rows.map((row) => {
-      const [name = '', page = '', test = ''] = row.slice(2, -2).split(' | ');
-      return { area, name, page, test };
+      const [name = '', page = '', tests = ''] = row.slice(2, -2).split(' | ');
+      return { area, name, page, tests: tests.split('<br>') };
     });
   });
+}
+
+function parseTestLink(link: string): { readonly title: string; readonly file: string } {
+  const [, title = '', file = ''] = /^\[(.+)\]\(\.\.\/(test\/.+\.test\.ts)\)$/.exec(link) ?? [];
+  expect(file, `not a link to a test: ${link}`).not.toBe('');
+  return { title, file };
+}
+
+/** A title is the first argument of a call. The same text elsewhere, such as in a table, does not count. */
+function hasTitle(source: string, title: string): boolean {
+  const joined = source.replaceAll(/\(\n\s*/g, '(');
+  return ["'", '"', '`'].some((quote) => joined.includes(`(${quote}${title}${quote},`));
 }
 
 const CAPABILITIES = readCapabilities();
@@ -130,14 +145,19 @@ describe('docs/features.md', () => {
     expect(listed).toEqual(expect.arrayContaining(required));
   });
 
-  it.each(CAPABILITIES)('links to a page and to an existing test: $name', ({ page, test }) => {
+  it.each(CAPABILITIES)('links to a page and to existing tests: $name', ({ page, tests }) => {
     expect(page).toMatch(/^\[.+\]\([\w./-]+\.md(#[\w-]+)?\)$/);
-    const [, title = '', file = ''] = /^\[(.+)\]\(\.\.\/(test\/.+\.test\.ts)\)$/.exec(test) ?? [];
-    expect(file, `not a link to a test: ${test}`).not.toBe('');
-    const source = readFileSync(join(ROOT, file), 'utf8');
-    const isDefined = [`'${title}'`, `"${title}"`, `\`${title}\``].some((quoted) => source.includes(quoted));
-    expect(isDefined, `${file} has no test or suite named "${title}"`).toBe(true);
-    expect(source, `${file} skips a test`).not.toMatch(/\.(skip|todo)\b/);
+    for (const { title, file } of tests.map(parseTestLink)) {
+      const source = readFileSync(join(ROOT, file), 'utf8');
+      expect(hasTitle(source, title), `${file} has no test or suite named "${title}"`).toBe(true);
+      expect(source, `${file} skips a test`).not.toMatch(/\.(skip|todo)\b/);
+    }
+  });
+
+  const promises = CAPABILITIES.filter(({ area }) => area === 'The promise');
+  it.each(promises)('links to a test that "npm test" runs: $name', ({ tests }) => {
+    const files = tests.map((link) => parseTestLink(link).file);
+    expect(files.filter((file) => !/^test\/system\/|\.(slow|nightly)\.test\.ts$/.test(file))).not.toEqual([]);
   });
 
   it('is linked from the README', () => {

@@ -2,7 +2,7 @@ import type { Semaphore } from '../base/async/parallel.ts';
 import { anySignal } from '../base/async/timeout.ts';
 import type { Host } from '../base/host.ts';
 import type { LogCall, ProcessLog } from '../base/log.ts';
-import { pause, systemClock } from '../base/time/clock.ts';
+import { pause } from '../base/time/clock.ts';
 import { cleanupJob } from '../cluster/jobs/cleanup-job.ts';
 import type { Job } from '../cluster/jobs/job.ts';
 import { retentionJob } from '../cluster/jobs/retention-job.ts';
@@ -20,11 +20,8 @@ import { drillJob } from '../recovery/drill/drill-job.ts';
 import type { KeepRequest, Manifest } from '../snapshot/manifest.ts';
 import type { DriverDefinition } from '../storage/contract.ts';
 
-/**
- * The parts of the daemon that tests can replace, to simulate the time, Vault, and restore drills without a
- * server.
- */
-export const DEFAULT_PARTS = { clock: systemClock, openCluster, drillJob } as const;
+/** The parts of the daemon that tests can replace, to simulate Vault and restore drills without a server. */
+export const DEFAULT_PARTS = { openCluster, drillJob } as const;
 
 export type ReplaceableParts = typeof DEFAULT_PARTS;
 
@@ -141,7 +138,7 @@ export class ClusterRunner {
     const log = lines.filter(({ fields }) => !SKIPPED_EVENTS.includes(fields.event));
     const skipped = answer instanceof SnapshotError ? describeSkippedRun(state) : undefined;
     if (skipped) log.push(skipped);
-    return { answer, problems: findProblems(state, this.#shared.parts.clock.now()), log };
+    return { answer, problems: findProblems(state, this.#shared.host.clock.now()), log };
   }
 
   /** Runs the cluster until the process stops or the cluster is removed. */

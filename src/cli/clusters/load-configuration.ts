@@ -50,6 +50,7 @@ export async function loadConfiguration(
     kinds: DRIVERS,
     isForRuns,
     running,
+    clock: host.clock,
     findUntrustedOwner: findOwner,
   }).catch((error: unknown) => {
     throw withSudoAdvice(withRecoveryAdvice(error, flags), host);

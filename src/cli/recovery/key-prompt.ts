@@ -15,7 +15,7 @@ import {
 } from '../../snapshot/barrier/barrier.ts';
 import type { EmergencyKit, UnsealKeys } from '../../snapshot/barrier/emergency-kit.ts';
 import type { CommandContext } from '../context.ts';
-import { readPendingInput, withHiddenInput } from './hidden-input.ts';
+import { withHiddenInput } from './prompts.ts';
 import { splitIntoKeys } from './read-keys.ts';
 
 /**
@@ -63,7 +63,7 @@ async function askForKeySet(
 ): Promise<readonly Secret[]> {
   const keys: Secret[] = [];
   // Echo stays off between the questions, because someone might paste all keys at once.
-  return await withHiddenInput('pass the unseal keys with --keys FILE', async () => {
+  return await withHiddenInput(host, 'pass the unseal keys with --keys FILE', async () => {
     for (let promptNumber = 1; threshold === undefined || keys.length < threshold; promptNumber += 1) {
       const hint = threshold === undefined ? '(press Enter when done)' : `of ${threshold}`;
       host.err(`Unseal or recovery key ${keys.length + 1} ${hint}: `);
@@ -84,7 +84,8 @@ async function askForKeySet(
 
     // Read the rest of what was pasted. Otherwise, the next question or the operator's shell would get those
     // keys.
-    const extraKeys = splitIntoKeys(readPendingInput()).filter((key) => !findRejection(key, keys));
+    const pendingKeys = splitIntoKeys(host.terminal.readPendingInput());
+    const extraKeys = pendingKeys.filter((key) => !findRejection(key, keys));
     const allKeys = [...keys, ...extraKeys];
     // The input is hidden, so without this warning, nobody would see that one key holder has pasted a whole
     // set of made-up keys.

@@ -13,7 +13,6 @@ import { SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import { type CommandContext, RECOVERY_CONFIG_PATH } from '../context.ts';
-import { withHiddenInput } from './hidden-input.ts';
 
 /** Asks a question, and returns the answer. Without a terminal, throws an error with this advice. */
 export async function askOperator(
@@ -24,6 +23,23 @@ export async function askOperator(
   if (!host.isStdinTerminal) throw new SnapshotError('refused', 'cannot ask without a terminal', { advice });
   host.err(question);
   return (await host.readLine(stop))?.trim() ?? '';
+}
+
+/**
+ * Turns off the terminal's echo while `read` runs. Throws an error with this advice if that is impossible.
+ */
+export async function withHiddenInput<Result>(
+  { terminal }: Host,
+  advice: string,
+  read: () => Promise<Result>,
+): Promise<Result> {
+  if (!terminal.setEcho(false))
+    throw new SnapshotError('refused', 'cannot hide your input without a terminal and "stty"', { advice });
+  try {
+    return await read();
+  } finally {
+    terminal.setEcho(true);
+  }
 }
 
 /** Asks a yes-or-no question. Every answer except "y" and "yes" means no. */
@@ -99,7 +115,7 @@ async function readSavedToken({ env, homeDirectory }: Host): Promise<string | un
 
 async function askForToken(context: CommandContext): Promise<string> {
   const askOnce = () => askOperator('Your Vault token: ', LOG_IN_ADVICE, context);
-  return await withHiddenInput(LOG_IN_ADVICE, async () => {
+  return await withHiddenInput(context.host, LOG_IN_ADVICE, async () => {
     // Ask again after an empty line, because "kubectl run" can hide the first prompt and ask for Enter.
     const token = (await askOnce()) || (await askOnce());
     context.host.err('\n');

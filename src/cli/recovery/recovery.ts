@@ -3,7 +3,7 @@
 //
 // - recovery.ts (this file) builds the `Recovery` that those procedures work with.
 // - read-keys.ts reads unseal keys and emergency kits from files and from the configuration.
-// - key-prompt.ts asks key holders to type their keys, and hidden-input.ts hides what they type.
+// - key-prompt.ts asks key holders to type their keys.
 // - prompts.ts asks the operator for confirmations and for a Vault token.
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 

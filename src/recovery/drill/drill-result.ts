@@ -2,6 +2,7 @@
 // the hash of the previous record, so that a gap in the series is noticed. Each record also carries the
 // "drill status" in its field `latest`, which is what `status` and alerts show on every node from then on.
 
+import type { Host } from '../../base/host.ts';
 import type { Destination } from '../../cluster/cluster.ts';
 import { type ErrorCode, type SnapshotError, toExpectedError } from '../../errors.ts';
 import { drillRecordName } from '../../snapshot/name.ts';
@@ -63,7 +64,7 @@ export async function storeDrillResult(
   { destinations, host, signal }: Recovery,
 ): Promise<SnapshotError | undefined> {
   if (destinations.length === 0) return undefined;
-  const record = makeRecord(result, await findPreviousDrill(destinations, signal), host.hostname);
+  const record = makeRecord(result, await findPreviousDrill(destinations, host.clock.now(), signal), host);
 
   // Without syslog, `writeHostLog` prints the record to stderr, where a container platform collects it.
   // Suppress that on a terminal, where the record would only be noise.
@@ -86,10 +87,11 @@ export async function storeDrillResult(
  */
 async function findPreviousDrill(
   destinations: readonly Destination[],
+  now: Date,
   signal: AbortSignal,
 ): Promise<StoredDrill | undefined> {
   const readLatest = async (destination: Destination) =>
-    await readLatestDrill(destination, await listDrills(destination, signal), new Date(), signal);
+    await readLatestDrill(destination, await listDrills(destination, signal), now, signal);
   const drills: StoredDrill[] = [];
   for (const outcome of await Promise.allSettled(destinations.map(readLatest)))
     if (outcome.status === 'fulfilled' && outcome.value) drills.push(outcome.value);
@@ -110,13 +112,17 @@ const SNAPSHOT_ERROR_CODES: readonly ErrorCode[] = [
   'unsigned',
 ];
 
-function makeRecord(result: DrillResult, previous: StoredDrill | undefined, hostname: string): DrillRecord {
+function makeRecord(
+  result: DrillResult,
+  previous: StoredDrill | undefined,
+  { hostname, clock }: Host,
+): DrillRecord {
   const { snapshot, attemptedName, findings, error, seconds, isRegular } = result;
   const checks: string[] = [];
   if (findings?.mounts) checks.push(`${findings.mounts} secrets engines and auth methods`);
   if (findings?.canary) checks.push(`canary from ${findings.canary}`);
   const record = {
-    at: new Date().toISOString(),
+    at: clock.now().toISOString(),
     by: hostname,
     on_node: isNodeOfCluster(hostname, snapshot),
     name: snapshot?.name ?? null,

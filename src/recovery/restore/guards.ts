@@ -20,6 +20,7 @@ export interface Guard {
 }
 
 interface GuardOptions {
+  readonly now: Date;
   /** The operator accepts losing the writes of this period. */
   readonly maxLossMs: number;
   readonly skipsSafetySnapshot: boolean;
@@ -100,11 +101,11 @@ function checkVersion({ summary, manifest, claim }: Snapshot, { cluster }: Resto
 }
 
 /** Refuses a snapshot that would lose more writes than the operator has accepted. */
-function checkAge({ takenAt, summary }: Snapshot, { maxLossMs }: GuardOptions): Guard {
+function checkAge({ takenAt, summary }: Snapshot, { now, maxLossMs }: GuardOptions): Guard {
   // Use the earlier of two times: the time in the file name, and the time inside the archive. A renamed file
   // could otherwise look more recent than it is.
   const earliestMs = Math.min(takenAt.getTime(), summary.meta.writtenAt.getTime());
-  const lossMs = Date.now() - earliestMs;
+  const lossMs = now.getTime() - earliestMs;
   const finding = `everything written in the last ${formatDuration(lossMs)} will be lost`;
   if (lossMs <= maxLossMs) return { name: 'age', finding };
   return refuse('age', finding, `to accept that, add --lose ${Math.ceil(lossMs / HOUR_MS)}h`);

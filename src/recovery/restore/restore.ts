@@ -167,6 +167,7 @@ async function checkAndRestore(job: RestoreJob, unlock: Unlock | undefined): Pro
   const skipsSafetySnapshot = options.safetySnapshot === false;
 
   const guards = checkGuards(snapshot, target, {
+    now: recovery.host.clock.now(),
     maxLossMs: options.lose ?? DAY_MS,
     skipsSafetySnapshot,
     hasDestination: recovery.destinations.length > 0,

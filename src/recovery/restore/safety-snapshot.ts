@@ -123,7 +123,7 @@ async function saveWithoutDaemon(
   const { appliedIndex: leastIndex } = await findLeader([server], systemClock, signal);
   const mounts = await readMounts(target);
 
-  const takenAt = new Date();
+  const takenAt = host.clock.now();
   const name = nameSnapshot(takenAt);
   const retries = retryFor(STORE_RETRY_MS, systemClock);
   // Retention must not delete the snapshot while the change might still have to be undone.

@@ -84,14 +84,19 @@ export async function findCandidates(
   { snapshot, before }: SnapshotSelector,
   limit = FIRST_PAGE_SIZE,
 ): Promise<CandidateList> {
-  const { destinations, deleted, loaded, signal } = recovery;
+  const { destinations, deleted, loaded, host, signal } = recovery;
   if (snapshot?.includes('/'))
     return { candidates: [await openArchiveFile(snapshot, destinations[0]?.signatures)], listed: [] };
 
   const search = (destination: Destination) =>
     snapshot
       ? findNamed(destination, snapshot, signal)
-      : findRecent(destination, { clusterId: loaded.values.cluster.id, before, limit }, signal);
+      : findRecent(
+          destination,
+          { clusterId: loaded.values.cluster.id, before, limit },
+          host.clock.now(),
+          signal,
+        );
   const searches = destinations.map(search);
   if (snapshot) {
     // An attacker might have deleted or replaced the named snapshot. A versioned bucket keeps the original,
@@ -183,11 +188,12 @@ function describeNamed(name: string, manifests: Manifests) {
 async function findRecent(
   destination: Destination,
   options: ListOptions,
+  now: Date,
   signal: AbortSignal,
 ): Promise<CandidateList | undefined> {
   const { storage, signatures } = destination;
   const { before } = options;
-  const end = before ?? new Date(Date.now() + MAX_CLOCK_SKEW_MS);
+  const end = before ?? new Date(now.getTime() + MAX_CLOCK_SKEW_MS);
   const recent = await listRecent(destination, options, end, signal);
   const snapshots = recent.filter(({ taken_at }) => !before || new Date(taken_at) < before);
   const [latest] = snapshots;

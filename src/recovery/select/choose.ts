@@ -231,7 +231,7 @@ async function surveyCandidates(recovery: Recovery, rules: ChoiceRules): Promise
   refuseOtherCluster(recovery, candidates);
 
   const latestTime = candidates[0]?.takenAt;
-  const skipped = latestTime ? findSkipped(listed, latestTime, new Date()) : [];
+  const skipped = latestTime ? findSkipped(listed, latestTime, recovery.host.clock.now()) : [];
   for (const { message } of skipped) recovery.print(`skipped ${message}`);
 
   const wantsLatest = !rules.before && !rules.snapshot;

@@ -16,7 +16,7 @@ export async function findNewerElsewhere(
   { isSearch }: { readonly isSearch?: boolean },
 ): Promise<SnapshotError | undefined> {
   const announced = await readAnnouncedSnapshot(recovery);
-  const now = new Date();
+  const now = recovery.host.clock.now();
   const takenAt = latestHere?.takenAt ?? now;
   if (announced && latestHere && new Date(announced.taken_at) <= takenAt) return undefined;
   // The daemon's record of its latest snapshot could not be read from Vault. Then the only sign of a newer

@@ -119,17 +119,17 @@ describe('accept', () => {
     const engine = await createEngine(vault);
     const directory = await SnapshotDirectory.create();
     const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 1 });
-    host.timeAgoMs = 25 * HOUR_MS;
+    host.clock.offsetMs = -25 * HOUR_MS;
     const released = await host.takeSnapshot();
     await engine.deleteSecrets();
     await host.takeSnapshot();
     await host.accept('mass-deletion');
 
-    host.timeAgoMs = 2 * HOUR_MS;
+    host.clock.offsetMs = -2 * HOUR_MS;
     const after23Hours = await host.takeSnapshot();
     expect(await directory.snapshots()).toEqual([released, after23Hours]);
 
-    host.timeAgoMs = 0;
+    host.clock.offsetMs = 0;
     const after25Hours = await host.takeSnapshot();
     expect(await directory.snapshots()).toEqual([after25Hours]);
     expect(await host.problems()).toEqual([]);

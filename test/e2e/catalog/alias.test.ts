@@ -45,7 +45,7 @@ describe('"latest_alias"', () => {
   itConcurrent('is reported as outdated if the daemon is killed before it is updated', async () => {
     const bucket = await Bucket.create(s3);
     const host = await createHostWithAlias(bucket);
-    const killed = host.startDaemon();
+    const killed = host.spawnDaemon();
     bucket.refuse = async ({ file }) => {
       if (file !== 'latestbackup.snap') return undefined;
       killed.signal('SIGKILL');

@@ -174,7 +174,7 @@ describe.concurrent('a cluster that was bootstrapped from an older snapshot', ()
     const lost = await startProduction();
     const directory = await SnapshotDirectory.create();
     const host = await ProgramHost.create(lost, { ...directory.settings(), retain: 2 });
-    host.timeAgoMs = 2 * DAY_MS + HOUR_MS;
+    host.clock.offsetMs = -(2 * DAY_MS + HOUR_MS);
     const older = await host.takeSnapshot();
     await createEngine(lost);
     const beforeBootstrap = await host.takeSnapshot();
@@ -192,7 +192,7 @@ describe.concurrent('a cluster that was bootstrapped from an older snapshot', ()
     expect(status).toMatchObject({ code: 0, problems: [] });
     await stopDaemon(daemon);
 
-    host.timeAgoMs = 0;
+    host.clock.offsetMs = 0;
     const latest = await host.takeSnapshot();
     expect(await directory.snapshots()).toEqual([lastTwo[1], latest]);
     expect(host.alerts).toEqual([]);
@@ -241,8 +241,8 @@ describe.concurrent('a staging cluster that is refreshed from production every n
     let staging: VaultNode | undefined;
     const names: string[] = [];
     for (let night = 1; night <= NIGHTS; night++) {
-      host.timeAgoMs = (NIGHTS - night) * (DAY_MS + HOUR_MS) + HOUR_MS * 2;
-      productionHost.timeAgoMs = host.timeAgoMs;
+      host.clock.offsetMs = -((NIGHTS - night) * (DAY_MS + HOUR_MS) + HOUR_MS * 2);
+      productionHost.clock.offsetMs = host.clock.offsetMs;
       const file = join(productionDirectory.path, await productionHost.takeSnapshot());
       staging = await refresh(production, file, staging);
       await host.configure({ addr: staging.address });

@@ -87,9 +87,9 @@ describe('a destination with "expires_after"', () => {
   it('still reports a protected snapshot that the rule has deleted', async () => {
     const directory = await SnapshotDirectory.create();
     const host = await ProgramHost.create(vault, directory.settings({ expires_after: '30d' }));
-    host.timeAgoMs = 31 * DAY_MS;
+    host.clock.offsetMs = -31 * DAY_MS;
     const kept = await host.takeProtectedSnapshot();
-    host.timeAgoMs = 0;
+    host.clock.offsetMs = 0;
     await host.takeSnapshot();
 
     await directory.delete(kept);

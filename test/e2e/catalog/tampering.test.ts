@@ -156,7 +156,7 @@ describe('an attacker who can write to a destination, but has no signing key,', 
       ...directory.settings(),
       signing_key: await createSigningKey(),
     });
-    host.timeAgoMs = 2 * HOUR_MS;
+    host.clock.offsetMs = -2 * HOUR_MS;
     const name = await host.takeSnapshot();
     await directory.flipByte(name);
     await host.run('verify', name);
@@ -166,7 +166,7 @@ describe('an attacker who can write to a destination, but has no signing key,', 
     expect((await host.run('verify', name)).code).toBe(0);
     await rm(markerPath, { force: true });
 
-    host.timeAgoMs = 0;
+    host.clock.offsetMs = 0;
     await writeFile(markerPath, marker);
     await host.takeSnapshot();
 

@@ -1,8 +1,10 @@
-// Tests that a stack trace of the bundled program leads back to the source code.
+// Tests that a stack trace of the bundled program leads back to the source code, which also runs unbundled.
 
+import { execFile } from 'node:child_process';
 import { readFile, writeFile } from 'node:fs/promises';
 import { SourceMap } from 'node:module';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { runProgram } from '../../support/program/program.ts';
@@ -23,4 +25,9 @@ it('names our functions in stack traces, and has a source map for their position
   const [, line, column] = frame.exec(stderr) ?? [];
   const map = new SourceMap(JSON.parse(await readFile(join(ROOT, 'dist/main.cjs.map'), 'utf8')));
   expect(map.findOrigin(Number(line), Number(column))).toMatchObject({ fileName: '../src/main.ts' });
+});
+
+it('runs from its sources without a build', async () => {
+  const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'src/main.ts'), 'help']);
+  expect(stdout).toContain('Verified raft snapshots');
 });

@@ -14,6 +14,7 @@ import {
   sharedVault,
   snapshotsIn,
 } from '../../support/fixtures/program-fixture.ts';
+import { runInProcess } from '../../support/program/in-process.ts';
 import { filesBelow, leaksIn } from '../../support/program/leaks.ts';
 import { runProgram, startProgram } from '../../support/program/program.ts';
 
@@ -42,9 +43,9 @@ it('takes snapshots with the last value while the secret store is down, even aft
   await configure({ retain: 5 });
   daemon.signal('SIGHUP');
   await daemon.line(/secret store unreachable, using cached value/);
-  expect(await runProgram(['snapshot', '--config', config])).toMatchObject({ code: 0 });
+  expect(await runInProcess(['snapshot', '--config', config])).toMatchObject({ code: 0 });
   expect(await snapshotsIn(destination)).toHaveLength(2);
-  const status = await runProgram(['status', '--config', config]);
+  const status = await runInProcess(['status', '--config', config]);
   expect(status.stdout).toContain(
     `secret store unreachable, using cached value: infisical ${PROJECT}/prod/SECRET_ID: connection lost (ECONNRESET)`,
   );

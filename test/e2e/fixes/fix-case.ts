@@ -4,7 +4,6 @@ import type { Problem } from '../../../src/monitoring/problems/problem.ts';
 import type { Topic } from '../../../src/monitoring/problems/topics.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { startSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { startCluster, type VaultCluster } from '../../support/servers/vault/cluster.ts';
 import { type FixServers, Fixture } from './fixture.ts';
@@ -29,11 +28,6 @@ export interface Incident extends Operator {
   readonly message: string;
   /** The topics of the alerts that are expected after the fix. Each of them has a fix of its own. */
   readonly remaining?: readonly Topic[];
-  /**
-   * Waits for a retry that is not a job, such as a login. `Fixture.advance` only waits for jobs, so all the
-   * minutes that the alert has to end could otherwise pass during a single slow request.
-   */
-  readonly untilRetried?: () => Promise<unknown>;
 }
 
 /**
@@ -98,10 +92,8 @@ async function waitForAlert(topic: string, message: string, fixture: Fixture): P
 }
 
 async function expectResolved(alert: Problem, incident: Incident, fixture: Fixture): Promise<void> {
-  const { remaining = [], untilRetried } = incident;
-  await fixture.advance(MINUTE_MS);
-  await untilRetried?.();
-  for (let minute = 1; minute < MINUTES_TO_RESOLVE; minute++) await fixture.advance(MINUTE_MS);
+  const { remaining = [] } = incident;
+  for (let minute = 0; minute < MINUTES_TO_RESOLVE; minute++) await fixture.advance(MINUTE_MS);
   const problems = await fixture.problems();
   const topics = problems.map(({ topic }) => topic);
   expect(topics, `after "${alert.fix}": ${JSON.stringify(problems, null, 2)}`).toEqual(remaining);
@@ -109,7 +101,10 @@ async function expectResolved(alert: Problem, incident: Incident, fixture: Fixtu
 
   const isSameAlert = ({ topic, destination }: Problem) =>
     topic === alert.topic && destination === alert.destination;
-  await until('the resolved message', async () => fixture.received('resolved').some(isSameAlert));
+  // The last check for alerts might have run just before the check that found the problem gone.
+  await fixture.advance(MINUTE_MS);
+  const resolved = fixture.received('resolved').findLast(isSameAlert);
+  expect(resolved, 'the resolved message').toBeDefined();
   // A resolved message with a `reason` means that the problem might still exist.
-  expect(fixture.received('resolved').findLast(isSameAlert)?.reason).toBeUndefined();
+  expect(resolved?.reason).toBeUndefined();
 }

@@ -1,17 +1,16 @@
 import { once } from 'node:events';
-import { rename, writeFile } from 'node:fs/promises';
 import { get } from 'node:http';
 import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
+import { expect } from 'vitest';
 import { MINUTE_MS } from '../../../src/base/units.ts';
+import type { JobState } from '../../../src/cluster/state/cluster-state.ts';
 import { controlSocketPath } from '../../../src/monitoring/http/control-client.ts';
 import type { Problem } from '../../../src/monitoring/problems/problem.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import type { Status } from '../../support/fixtures/example-states.ts';
 import type { Settings } from '../../support/fixtures/program-fixture.ts';
-import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { until } from '../../support/helpers/wait.ts';
 import type { RunningProgram } from '../../support/program/program.ts';
 import type { S3Server } from '../../support/servers/storage/s3-server.ts';
 import type { VaultCluster } from '../../support/servers/vault/cluster.ts';
@@ -36,16 +35,18 @@ interface Service {
   readonly process: RunningProgram;
 }
 
-/**
- * The hosts of one case. They share a clock that the test advances, and one of them sends alerts to a
- * webhook.
- */
+/** A process has loops for its alerts, its state directory and Kubernetes volumes. */
+const LOOPS_PER_PROCESS = 3;
+/** Each cluster has a loop for its jobs. In a daemon, another loop renews its token. */
+const LOOPS_PER_CLUSTER = { daemon: 2, watcher: 1 };
+
+/** The hosts of one case. The test advances their clocks together, and one of them sends alerts to a webhook. */
 export class Fixture {
   readonly servers: FixServers;
   readonly webhook: WebReceiver;
   /** A case sets this while a job is meant to hang, so that the fixture does not wait for jobs to end. */
   hasHangingJob = false;
-  readonly #clockFile: string;
+  readonly #hosts: ProgramHost[] = [];
   /**
    * Schedules one snapshot a day, about twelve hours from now. That way, only a fix or a retry can end an
    * alert, not the next scheduled snapshot.
@@ -54,16 +55,13 @@ export class Fixture {
   #offsetMs = 0;
   #service: Service | undefined;
 
-  private constructor(servers: FixServers, webhook: WebReceiver, clockFile: string) {
+  private constructor(servers: FixServers, webhook: WebReceiver) {
     this.servers = servers;
     this.webhook = webhook;
-    this.#clockFile = clockFile;
   }
 
   static async create(servers: FixServers): Promise<Fixture> {
-    const clockFile = join(await scratchDirectory(), 'clock');
-    await writeFile(clockFile, '0');
-    return new Fixture(servers, await WebReceiver.start(), clockFile);
+    return new Fixture(servers, await WebReceiver.start());
   }
 
   get service(): Service {
@@ -81,7 +79,8 @@ export class Fixture {
     hostname = 'vault-1',
   ): Promise<ProgramHost> {
     const host = await ProgramHost.create(vault, { frequency: this.#frequency, ...settings }, hostname);
-    host.variables = { TEST_CLOCK_FILE: this.#clockFile };
+    host.clock.offsetMs = this.#offsetMs;
+    this.#hosts.push(host);
     return host;
   }
 
@@ -92,7 +91,7 @@ export class Fixture {
     host.variables = { ...variables, NOTIFY_SOCKET: join(host.directory, 'systemd.sock') };
     this.#service = { host, kind, process: kind === 'daemon' ? host.startDaemon() : host.startWatcher() };
     host.variables = variables;
-    await this.#untilIdleAfter(1);
+    await this.#untilIdle();
   }
 
   /** Creates a host, and starts its daemon. Returns after the first snapshot, or the first failure. */
@@ -111,14 +110,10 @@ export class Fixture {
 
   /** Lets this much time pass, and waits until the service has checked again and has finished its jobs. */
   async advance(ms = MINUTE_MS): Promise<void> {
+    if (this.#service) await this.#untilIdle();
     this.#offsetMs += ms;
-    await writeFile(`${this.#clockFile}.new`, String(this.#offsetMs));
-    await rename(`${this.#clockFile}.new`, this.#clockFile);
-    if (!this.#service) return;
-    const nowMs = Date.now() + this.#offsetMs;
-    // The signal makes the test clock in the service read the new offset.
-    this.#service.process.signal('SIGUSR2');
-    await this.#untilIdleAfter(nowMs);
+    for (const { clock } of this.#hosts) clock.offsetMs = this.#offsetMs;
+    if (this.#service) await this.#untilIdle();
   }
 
   /** Returns the alerts that the webhook has received, oldest first. */
@@ -130,29 +125,28 @@ export class Fixture {
     return (await this.#status()).clusters.flatMap(({ problems }) => problems);
   }
 
-  /** Waits until the service has checked each cluster at or after this time, and has no running job. */
-  async #untilIdleAfter(timeMs: number): Promise<void> {
-    const isIdle = ({ at: checkedAt, jobs }: Status['clusters'][number]) => {
-      // Some failed jobs have no `ended_at` either. They only count as running if they have pending work.
-      const running = Object.values(jobs).filter(
-        ({ ended_at, pending, failure }) => !ended_at && (pending.length > 0 || !failure),
-      );
-      // The check after the end of a job can start the next one.
-      const hasCheckedSinceJobs = Object.values(jobs).every(({ ended_at = '' }) => ended_at <= checkedAt);
-      return (
-        Date.parse(checkedAt) >= timeMs && hasCheckedSinceJobs && (this.hasHangingJob || running.length === 0)
-      );
-    };
-    await until('the next check of the service', async () => {
+  /**
+   * Waits until the service has nothing left to do at the current time: each of its loops sleeps on the clock,
+   * and no job is running. If the clock advanced before that, minutes could pass during a single request.
+   */
+  async #untilIdle(): Promise<void> {
+    const { host, kind, process } = this.service;
+    const { clock } = host;
+    await process.until(`the ${kind} to be idle`, async () => {
+      const { wakeUps, sleeperCount } = clock;
       const { clusters } = await this.#status();
-      return clusters.length > 0 && clusters.every(isIdle);
+      // Until the first check of a cluster, `at` is in the year 1970.
+      if (clusters.length === 0 || clusters.some(({ at }) => Date.parse(at) === 0)) return false;
+      // A cluster whose configuration was never valid has no destinations, and no loops.
+      const clusterCount = clusters.filter(({ destinations }) => destinations.length > 0).length;
+      expect(sleeperCount, 'sleeping loops').toBe(LOOPS_PER_PROCESS + clusterCount * LOOPS_PER_CLUSTER[kind]);
+      const hasRunningJob = clusters.some(({ jobs }) => Object.values(jobs).some(isRunning));
+      // The status is only conclusive if no loop was awake at any time during the request.
+      return clock.wakeUps === wakeUps && (this.hasHangingJob || !hasRunningJob);
     });
   }
 
-  /**
-   * Reads the status from the socket, because running the `status` command hundreds of times would take
-   * minutes.
-   */
+  /** Reads the status from the socket, because it has more details than the output of `status`. */
   async #status(): Promise<Status> {
     const { host, kind } = this.service;
     const request = get({
@@ -163,4 +157,9 @@ export class Fixture {
     const [response] = await once(request, 'response');
     return (await json(response)) as Status;
   }
+}
+
+/** The daemon's own failures look like jobs that never end. Unlike a running job, they have nothing pending. */
+function isRunning({ ended_at, pending, failure }: JobState): boolean {
+  return !ended_at && (pending.length > 0 || !failure);
 }

@@ -1,6 +1,7 @@
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
 import { expect } from 'vitest';
 import type { ProgramHost } from '../../support/catalog/program-host.ts';
-import { until } from '../../support/helpers/wait.ts';
 import type { Fixture } from './fixture.ts';
 
 /**
@@ -54,7 +55,7 @@ export async function followFix(fix: string, operator: Operator, fixture: Fixtur
   for (const { perform } of actions.toSorted((a, b) => a.position - b.position)) await perform();
 }
 
-/** Runs a command of a fix in a terminal, answers its prompts, and checks whether it has failed. */
+/** Runs a command of a fix, answers its prompts, and checks whether it has failed. */
 async function runCommand(command: string, operator: Operator, fixture: Fixture): Promise<void> {
   const { kind, host: alertingHost } = fixture.service;
   const { host = alertingHost, failing = [], placeholders = {}, unsealKeys = [] } = operator;
@@ -63,34 +64,21 @@ async function runCommand(command: string, operator: Operator, fixture: Fixture)
   // Programs such as timedatectl would change the machine that runs the tests.
   expect(command).toMatch(/^vault-snapshotd /);
 
-  const terminal = host.runInShell(command.replace(/\b[A-Z]{2,}\b/g, (word) => placeholders[word] ?? word));
+  const args = await splitArguments(command.replace(/\b[A-Z]{2,}\b/g, (word) => placeholders[word] ?? word));
   const keys = [...unsealKeys];
-  let answeredUpTo = 0;
-  let hasEnded = false;
-  void terminal.ended.then(() => {
-    hasEnded = true;
-  });
-  await until(`the end of ${command}`, async () => {
-    const output = terminal.screen.slice(answeredUpTo);
-    const isConfirmation = output.endsWith('[y/N] ');
-    if (isConfirmation || /recovery key \d[^\n]*: $/.test(output)) {
-      answeredUpTo += output.length;
-      terminal.type(`${isConfirmation ? 'y' : (keys.shift() ?? '')}\n`);
-    }
-    return hasEnded;
-  });
-  const hasFailed = (await terminal.ended) !== 0 && !hasOnlyNoticedTestClock(terminal.screen);
+  const answer = (prompt: string) => {
+    if (prompt.endsWith('[y/N] ')) return 'y';
+    expect(prompt).toMatch(/recovery key \d/);
+    return keys.shift() ?? '';
+  };
+  const { code, stdout, stderr } = await host.runInteractively(args, answer);
   const shouldFail = failing.some((start) => command.startsWith(start));
-  expect(hasFailed, `${command}\n${terminal.screen}`).toBe(shouldFail);
+  expect(code !== 0, `${command}\n${stdout}${stderr}`).toBe(shouldFail);
 }
 
-/**
- * Returns whether `check` has only failed because the test has advanced the clock, which then differs from
- * the file times at a destination.
- */
-function hasOnlyNoticedTestClock(output: string): boolean {
-  const failures = output.match(/^FAIL .*/gm) ?? [];
-  return (
-    failures.length > 0 && failures.every((line) => /clock: this host is .* ahead of (local|aws)/.test(line))
-  );
+/** Returns the arguments that the program gets if an operator pastes this command into a shell. */
+async function splitArguments(command: string): Promise<readonly string[]> {
+  const script = `vault-snapshotd() { printf '%s\\0' "$@"; }; ${command}`;
+  const { stdout } = await promisify(execFile)('/bin/bash', ['--norc', '-c', script]);
+  return stdout.split('\0').slice(0, -1);
 }

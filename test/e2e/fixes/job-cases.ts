@@ -8,7 +8,7 @@ import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { scratchDirectory, smallDisk } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
-import { runProgram } from '../../support/program/program.ts';
+import { runInProcess } from '../../support/program/in-process.ts';
 import { startGarage } from '../../support/servers/storage/garage.ts';
 import { createToken, SNAPSHOT_POLICY } from '../../support/servers/vault/vault-data.ts';
 import { Bucket } from '../catalog/setup/bucket.ts';
@@ -188,7 +188,7 @@ export const ALIAS: FixCases = [
     async cause(fixture) {
       const bucket = await fixture.createBucket();
       const host = await fixture.createHost(bucketSettingsWith(bucket, { latest_alias: 'latest.snap' }));
-      const killed = host.startDaemon();
+      const killed = host.spawnDaemon();
       bucket.refuse = async ({ file }) => {
         if (file !== 'latest.snap') return undefined;
         killed.signal('SIGKILL');
@@ -281,7 +281,7 @@ export const VERIFICATION: FixCases = [
 
 async function createEncryptionKey() {
   const file = join(await scratchDirectory(), 'key');
-  const { stdout } = await runProgram(['keygen', file]);
+  const { stdout } = await runInProcess(['keygen', file]);
   return { file, recipient: /age1\w+/.exec(stdout)?.[0] };
 }
 

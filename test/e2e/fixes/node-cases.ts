@@ -4,13 +4,11 @@
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { MINUTE_MS } from '../../../src/base/units.ts';
-import type { Topic } from '../../../src/monitoring/problems/topics.ts';
 import { FakeInfisical, infisicalReference, toEnvFile } from '../../support/fakes/fake-infisical.ts';
 import { closeConnection, respondWith } from '../../support/fakes/web-receiver.ts';
 import { Authority } from '../../support/helpers/certificates.ts';
 import { freePorts } from '../../support/helpers/ports.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { createToken } from '../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 import type { FixCases } from './fix-case.ts';
@@ -93,11 +91,6 @@ export const ACCESS: FixCases = [
   },
 ];
 
-/** Waits until the background loop that keeps the token valid has succeeded again. */
-async function untilTokenRecovered(fixture: Fixture): Promise<void> {
-  await fixture.service.process.line(/vault_token_recovered/);
-}
-
 export const TOKEN: FixCases = [
   {
     name: 'about a token that cannot be renewed',
@@ -120,7 +113,6 @@ export const TOKEN: FixCases = [
       return {
         message: 'Vault token on vault-1',
         steps: { exists: () => rename(`${token_path}.moved`, token_path) },
-        untilRetried: () => untilTokenRecovered(fixture),
       };
     },
   },
@@ -135,7 +127,6 @@ export const TOKEN: FixCases = [
       return {
         message: 'cannot log in to Vault',
         steps: { 'check the credentials': () => writeFile(file, secretId) },
-        untilRetried: () => untilTokenRecovered(fixture),
       };
     },
   },
@@ -215,13 +206,6 @@ export const LISTEN: FixCases = [
   },
 ];
 
-/** Waits until the status no longer has a problem with this topic. */
-async function untilGone(topic: Topic, fixture: Fixture): Promise<void> {
-  await until(`the end of the problem "${topic}"`, async () =>
-    (await fixture.problems()).every((problem) => problem.topic !== topic),
-  );
-}
-
 export const NOTIFY: FixCases = [
   {
     name: 'about a webhook that has refused an alert, even if that alert is over',
@@ -238,7 +222,6 @@ export const NOTIFY: FixCases = [
       return {
         message: 'cannot deliver alerts',
         steps: { 'check the URL, the credentials': repair },
-        untilRetried: () => untilGone('notify', fixture),
       };
     },
   },
@@ -253,14 +236,6 @@ async function startWithSecretStore(fixture: Fixture) {
   return store;
 }
 
-/** Lets the daemon read its secrets again. That is not a job, so `Fixture.advance` does not wait for it. */
-async function untilReadFails(fixture: Fixture): Promise<void> {
-  await fixture.advance(5 * MINUTE_MS);
-  await until('a failed read of the secret', async () =>
-    (await fixture.problems()).some(({ topic }) => topic === 'secret_store'),
-  );
-}
-
 export const SECRET_STORE: FixCases = [
   {
     name: 'about a secret store that is unreachable',
@@ -268,14 +243,12 @@ export const SECRET_STORE: FixCases = [
     async cause(fixture) {
       const store = await startWithSecretStore(fixture);
       store.fault = closeConnection;
-      await untilReadFails(fixture);
       const repair = () => {
         store.fault = undefined;
       };
       return {
         message: 'secret store unreachable',
         steps: { check: repair },
-        untilRetried: () => untilGone('secret_store', fixture),
       };
     },
   },
@@ -284,11 +257,9 @@ export const SECRET_STORE: FixCases = [
     async cause(fixture) {
       const store = await startWithSecretStore(fixture);
       store.forbidden.add('prod/TOKEN');
-      await untilReadFails(fixture);
       return {
         message: 'cannot read a secret',
         steps: { 'add the machine identity to the project': () => store.forbidden.clear() },
-        untilRetried: () => untilGone('secret_store', fixture),
       };
     },
   },

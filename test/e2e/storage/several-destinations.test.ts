@@ -13,6 +13,7 @@ import { sha256Hex } from '../../support/helpers/sha256.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { bytesAt, configurationOf, localDestination, namesAt } from '../../support/program/destinations.ts';
+import { runInProcess } from '../../support/program/in-process.ts';
 import { runProgram } from '../../support/program/program.ts';
 import { STORE_NAMES, StorageServers } from '../../support/program/storage-servers.ts';
 
@@ -59,7 +60,7 @@ it('keeps the latest snapshot under an alias, which S3, GCS and Azure copy thems
   await fixture.configure({ ...configurationOf(destinations, aliases), retain: 1 });
   for (const runs of [1, 2]) {
     await vault.write('filling/value', { value: runs });
-    const { code, stdout, stderr } = await runProgram(['--once', '--json', '--config', fixture.config]);
+    const { code, stdout, stderr } = await runInProcess(['--once', '--json', '--config', fixture.config]);
     expect(code, stderr).toBe(0);
     const [{ name }] = JSON.parse(stdout).rows;
     const archive = await bytesAt(destinations[0]!, name);
@@ -85,7 +86,7 @@ it('uploads the alias if the service refuses to copy', async () => {
     ...configurationOf([destination], { s3: { latest_alias: 'latest' } }),
   });
 
-  const { code, stdout, stderr } = await runProgram(['--once', '--json', '--config', fixture.config]);
+  const { code, stdout, stderr } = await runInProcess(['--once', '--json', '--config', fixture.config]);
 
   expect(code, stderr).toBe(0);
   expect(stderr).toContain('uploading it again for the alias');

@@ -11,8 +11,8 @@ import {
   testSecret,
 } from '../../support/fixtures/vault-client-fixture.ts';
 import { until } from '../../support/helpers/wait.ts';
+import { runInProcess } from '../../support/program/in-process.ts';
 import { manifestsIn } from '../../support/program/log-lines.ts';
-import { runProgram } from '../../support/program/program.ts';
 import { OPENBAO, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { appRole, createToken, rekey, SNAPSHOT_POLICY } from '../../support/servers/vault/vault-data.ts';
@@ -140,7 +140,7 @@ describe('a canary', () => {
     });
     const fixture = await createProgramFixture(vault.address, role, { canary: { mount: 'secret' } });
     const takeSnapshot = async () => {
-      const { code, stderr } = await runProgram(['--once', '--config', fixture.config]);
+      const { code, stderr } = await runInProcess(['--once', '--config', fixture.config]);
       expect(code, stderr).toBe(0);
     };
     await takeSnapshot();

@@ -38,7 +38,7 @@ const clock = { ...systemClock, waitUntil: (_: Date, signal: AbortSignal) => pau
  */
 async function startReloadableDaemon(
   fixture: CliFixture,
-  host = new FakeHost({ homeDirectory: fixture.home }),
+  host = new FakeHost({ homeDirectory: fixture.home, clock }),
 ) {
   const { config: path } = fixture;
   const stop = new AbortController();
@@ -48,7 +48,10 @@ async function startReloadableDaemon(
   };
   const loadAll = (running: ReadonlySet<string>) =>
     load({ path, env: {}, kinds: DRIVERS, running, isForRuns: true });
-  const deps = { host, path, isWatcher: false, parts: { ...DEFAULT_PARTS, clock }, load: loadAll };
+  // The clusters keep their schedules in real time.
+  const openCluster: typeof DEFAULT_PARTS.openCluster = (loaded, options) =>
+    DEFAULT_PARTS.openCluster(loaded, { ...options, host: { ...host, clock: systemClock } });
+  const deps = { host, path, isWatcher: false, parts: { ...DEFAULT_PARTS, openCluster }, load: loadAll };
   const ended = runDaemon(deps, { stop: stop.signal, abort: stop.signal, onHangup });
 
   const end = async () => {
@@ -334,7 +337,7 @@ it('takes a snapshot even if the signal arrives as soon as the daemon is ready',
   const vault = await startFakeLeader();
   const fixture = await createCliFixture({ settings: { addr: vault.address } });
   expect((await fixture.call(['snapshot'])).code).toBe(0);
-  const host = new FakeHost({ homeDirectory: fixture.home });
+  const host = new FakeHost({ homeDirectory: fixture.home, clock });
   const { err } = host;
   const signalWhenReady = (text: string) => {
     err(text);

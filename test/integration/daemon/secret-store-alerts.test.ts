@@ -3,7 +3,6 @@ import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { MINUTE_MS } from '../../../src/base/units.ts';
 import { load } from '../../../src/configuration/load.ts';
-import { DEFAULT_PARTS } from '../../../src/daemon/cluster-runner.ts';
 import { runDaemon } from '../../../src/daemon/daemon.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
@@ -27,12 +26,12 @@ it('alerts after 15 minutes if the store of an unused secret is down, and resolv
   await writeFile(path, JSON.stringify(settings), { mode: 0o600 });
 
   const clock = new FakeClock();
-  const host = new FakeHost({});
+  const host = new FakeHost({ clock });
   const loaded = await load({ path, env: infisical.env, kinds: DRIVERS, clock });
   const [secret] = loaded.clusters[0]!.cachedSecrets;
   const stop = new AbortController();
   const daemon = runDaemon(
-    { host, path, isWatcher: true, parts: { ...DEFAULT_PARTS, clock }, load: async () => loaded },
+    { host, path, isWatcher: true, load: async () => loaded },
     { stop: stop.signal, abort: stop.signal, onHangup: () => undefined },
   );
   onTestFinished(async () => {

@@ -1,22 +1,26 @@
 // This folder sets up end-to-end tests of the catalog, the daemon's record of what must be at a destination.
-// This file is a host that runs the built program, and preload.ts changes its host name and its clock.
+// This file is a host that runs commands and daemons, with its own host name and clock.
 // snapshot-directory.ts tampers with a local destination, and engine.ts causes mass deletions in Vault.
 
 import { generateKeyPairSync } from 'node:crypto';
 import { rm, writeFile } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { expect } from 'vitest';
+import { ShiftedClock } from '../fakes/shifted-clock.ts';
 import type { Settings } from '../fixtures/program-fixture.ts';
 import { scratchDirectory } from '../helpers/scratch.ts';
 import { hourlyButNotNow } from '../helpers/wait.ts';
+import { type CommandOptions, runInProcess, startInProcess } from '../program/in-process.ts';
 import {
+  CLEAN_ENVIRONMENT,
   type Environment,
   PROGRAM,
+  type ProgramResult,
   type RunningProgram,
-  runProgram,
   startProgram,
 } from '../program/program.ts';
 import { Terminal } from '../program/terminal.ts';
+import { ROOT } from '../repository/root.ts';
 import type { VaultNode } from '../servers/vault/vault-node.ts';
 
 export interface Problem {
@@ -37,15 +41,17 @@ export interface CommandOutput {
   readonly problems: readonly Problem[];
 }
 
-/** A host that runs the built program, with its own configuration and state directory. */
+/**
+ * A host with its own configuration and state directory. Its commands and daemons run in the test's process,
+ * unless a method says otherwise.
+ */
 export class ProgramHost {
   readonly directory: string;
   readonly config: string;
   readonly stateDirectory: string;
   /** The topics of all alerts that `--once` has logged on this host, in order. */
   readonly alerts: string[] = [];
-  /** Sets the program's clock back by this much. */
-  timeAgoMs = 0;
+  readonly clock = new ShiftedClock();
   /** Additional environment variables for the program. */
   variables: Environment = {};
   readonly #hostname: string | undefined;
@@ -79,23 +85,26 @@ export class ProgramHost {
 
   /** Runs a command without a terminal. */
   async run(...args: readonly string[]): Promise<CommandOutput> {
-    const { code, stdout, stderr } = await runProgram(
+    const { code, stdout, stderr } = await runInProcess(
       [...args, '--json', '--config', this.config],
-      this.#env(),
+      this.#commandOptions(),
     );
     for (const line of stderr.split('\n'))
       if (line.includes('"event":"problem"')) this.alerts.push(JSON.parse(line).topic);
     return { rows: [], problems: [], ...JSON.parse(stdout || '{}'), code, stderr };
   }
 
-  runInTerminal(...args: readonly string[]): Terminal {
-    return this.#openTerminal([PROGRAM, ...args, '--config', this.config]);
+  /** Runs a command as an operator would. `answer` is called with each prompt, and returns the line to type. */
+  async runInteractively(
+    args: readonly string[],
+    answer: (prompt: string) => string,
+  ): Promise<ProgramResult> {
+    return await runInProcess([...args, '--config', this.config], { ...this.#commandOptions(), answer });
   }
 
-  /** Runs a line in a shell with a terminal. There, `vault-snapshotd` uses the configuration of this host. */
-  runInShell(line: string): Terminal {
-    const program = `vault-snapshotd() { '${PROGRAM}' "$@" --config '${this.config}'; }`;
-    return this.#openTerminal(['/bin/bash', '--norc', '-c', `${program}; ${line}`]);
+  /** Starts the built program in a real terminal. */
+  runInTerminal(...args: readonly string[]): Terminal {
+    return new Terminal([PROGRAM, ...args, '--config', this.config], this.#processEnv());
   }
 
   /** Runs `--once`, which includes retention, and returns the name of the new snapshot. */
@@ -142,12 +151,18 @@ export class ProgramHost {
   }
 
   startDaemon(): RunningProgram {
-    this.#service = startProgram(['--config', this.config], this.#env());
+    this.#service = startInProcess(['--config', this.config], this.#commandOptions());
+    return this.#service;
+  }
+
+  /** Starts the built program as the daemon, for tests that kill it or that are about the real process. */
+  spawnDaemon(): RunningProgram {
+    this.#service = startProgram(['--config', this.config], this.#processEnv());
     return this.#service;
   }
 
   startWatcher(): RunningProgram {
-    this.#service = startProgram(['watch', '--config', this.config], this.#env());
+    this.#service = startInProcess(['watch', '--config', this.config], this.#commandOptions());
     return this.#service;
   }
 
@@ -167,22 +182,23 @@ export class ProgramHost {
     await rm(this.stateDirectory, { recursive: true });
   }
 
-  #openTerminal(command: readonly string[]): Terminal {
-    const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: this.directory, ...this.#env() };
-    return new Terminal(command, env);
+  #commandOptions(): CommandOptions {
+    return { env: this.#env(), hostname: this.#hostname, clock: this.clock };
   }
 
   #env(): Environment {
     // The token is also passed as `VAULT_TOKEN`, because recoveries do not use the one in the configuration.
     const { token } = this.#settings;
-    const operator = { ...(token !== undefined && { VAULT_TOKEN: String(token) }), ...this.variables };
-    if (this.#hostname === undefined && this.timeAgoMs === 0) return operator;
-    return {
-      ...operator,
-      NODE_OPTIONS: `--import=${join(import.meta.dirname, 'preload.ts')}`,
-      TEST_CLOCK_OFFSET_MS: String(-this.timeAgoMs),
-      ...(this.#hostname && { TEST_HOSTNAME: this.#hostname }),
-    };
+    return { ...(token !== undefined && { VAULT_TOKEN: String(token) }), ...this.variables };
+  }
+
+  /** Returns the environment of a real process, which gets this host's name, but not its clock. */
+  #processEnv(): Environment {
+    expect(this.clock.offsetMs, 'the offset of the clock of a real process').toBe(0);
+    const env = { ...CLEAN_ENVIRONMENT, ...this.#env() };
+    if (this.#hostname === undefined) return env;
+    const preload = join(ROOT, 'scripts/demo/hostname.ts');
+    return { ...env, NODE_OPTIONS: `--import=${preload}`, DEMO_HOSTNAME: this.#hostname };
   }
 }
 

@@ -1,4 +1,6 @@
 import type { Host } from '../../../src/base/host.ts';
+import type { TerminalControl } from '../../../src/base/terminal.ts';
+import { type Clock, systemClock } from '../../../src/base/time/clock.ts';
 
 type Signal = Parameters<Host['on']>[0];
 
@@ -12,10 +14,12 @@ export class FakeHost implements Host {
   readonly isRoot = false;
   readonly command: readonly string[] = [];
   readonly hostname = 'vault-0';
+  readonly clock: Clock;
   readonly homeDirectory: string;
   readonly userName = 'ada';
   readonly logger: string;
   readonly logSocket: string;
+  readonly terminal: TerminalControl = { setEcho: () => this.isStdinTerminal, readPendingInput: () => '' };
   readonly isStdinTerminal: boolean;
   readonly isStdoutTerminal: boolean;
   readonly isStderrTerminal: boolean;
@@ -28,6 +32,7 @@ export class FakeHost implements Host {
   constructor({
     argv = [],
     env = {},
+    clock = systemClock,
     homeDirectory = '/nonexistent',
     logger = '/usr/bin/logger',
     isStdinTerminal = false,
@@ -38,6 +43,7 @@ export class FakeHost implements Host {
   }: Partial<Omit<Host, 'pid' | 'hostname'>> & { readonly lines?: readonly string[] }) {
     this.argv = argv;
     this.env = env;
+    this.clock = clock;
     this.homeDirectory = homeDirectory;
     this.logger = logger;
     this.logSocket = `${homeDirectory}/log.sock`;

@@ -1,14 +1,16 @@
-// This folder runs the built program as a user would, and inspects what it leaves behind. This file starts it
-// as a child process, and terminal.ts does so in a terminal. log-lines.ts and leaks.ts read its output.
+// This folder runs the program as a user would, and inspects what it leaves behind. This file starts the built
+// program as a child process, and terminal.ts does so in a terminal. in-process.ts runs a command without
+// starting a process, which is what most tests should do. log-lines.ts and leaks.ts read the output.
 // destinations.ts checks what it has stored, and storage-servers.ts provides remote destinations.
 // run-requests.ts recognizes its requests, hosted-cluster.ts boots hosts for it, and smoke-tests.ts has the
 // tests for every kind of package.
 
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
+import { spawn, spawnSync } from 'node:child_process';
+import { type EventEmitter, once } from 'node:events';
 import { globSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
+import type { Readable } from 'node:stream';
 import { NEVER_ABORTED, withTimeout } from '../../../src/base/async/timeout.ts';
 import { dyingWithParent } from '../helpers/child.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
@@ -16,6 +18,8 @@ import { type Check, untilWhileRunning, WAIT_TIMEOUT_MS } from '../helpers/wait.
 import { ROOT } from '../repository/root.ts';
 
 export const PROGRAM = join(ROOT, 'bin/vault-snapshotd');
+/** The command that starts the built program without its launcher, so that it works with any PATH. */
+export const BUNDLE_COMMAND = [process.execPath, join(ROOT, 'dist/start.cjs')] as const;
 
 /**
  * Builds the program if `src` has changed since the last build, so that a single test file can run on its
@@ -43,11 +47,16 @@ export interface ProgramResult {
 
 export type Environment = Readonly<Record<string, string>>;
 
+export const CLEAN_ENVIRONMENT: Environment = {
+  PATH: `${dirname(process.execPath)}:/usr/bin:/bin`,
+  HOME: '/nonexistent',
+};
+
 /** Starts the built program with a clean environment. It is killed when the current test ends. */
 export function startProgram(args: readonly string[], env: Environment = {}): RunningProgram {
   const [command, wrappedArgs] = dyingWithParent(PROGRAM, args);
   const child = spawn(command, [...wrappedArgs], {
-    env: { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: '/nonexistent', ...env },
+    env: { ...CLEAN_ENVIRONMENT, ...env },
     stdio: ['ignore', 'pipe', 'pipe'],
   });
   onTestFinished(() => void child.kill('SIGKILL'));
@@ -59,18 +68,26 @@ export async function runProgram(args: readonly string[], env: Environment = {})
   return await startProgram(args, env).ended;
 }
 
-/** A child process whose output a test can wait for. */
+/** The part of a `ChildProcess` that `RunningProgram` uses. It emits `close` with the exit code and the signal. */
+export interface ProgramChild extends EventEmitter {
+  readonly pid?: number | undefined;
+  readonly stdout: Readable | null;
+  readonly stderr: Readable | null;
+  kill(signal: NodeJS.Signals): void;
+}
+
+/** A program whose output a test can wait for. */
 export class RunningProgram {
   readonly ended: Promise<ProgramResult>;
   /** The lines of the log (stderr) so far. */
   readonly lines: string[] = [];
-  readonly #child: ChildProcess;
+  readonly #child: ProgramChild;
   readonly #stdout: Uint8Array[] = [];
   readonly #watchers = new Set<() => void>();
   #nextLineIndex = 0;
   #hasEnded = false;
 
-  constructor(child: ChildProcess) {
+  constructor(child: ProgramChild) {
     this.#child = child;
     child.stdout?.on('data', (chunk: Uint8Array) => this.#stdout.push(chunk));
     createInterface({ input: child.stderr! }).on('line', (line) => {

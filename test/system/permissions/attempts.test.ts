@@ -44,13 +44,13 @@ import {
   createRecoveryFixture,
   mountSecret,
   runRestore,
-  SOURCE_COMMAND,
 } from '../../support/fixtures/recovery-fixture.ts';
 import { createKeyPair } from '../../support/fixtures/signing-keys.ts';
 import { ok, SEAL_STATUS } from '../../support/fixtures/vault-client-fixture.ts';
 import { NOBODY } from '../../support/helpers/child.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
+import { BUNDLE_COMMAND } from '../../support/program/program.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
@@ -166,7 +166,7 @@ afterAll(() => source && removeVault(source));
 
 /** Runs the program as root in this directory. */
 async function runIn(cwd: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
-  const [program, ...programArgs] = [...SOURCE_COMMAND, ...args];
+  const [program, ...programArgs] = [...BUNDLE_COMMAND, ...args];
   const PATH = `${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`;
   const running = promisify(execFile)(program!, programArgs, { cwd, env: { PATH, HOME: cwd, ...env } });
   return await running.catch((error: { readonly stdout: string; readonly stderr: string }) => error);
@@ -516,7 +516,7 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
       stdio: ['ignore', 'pipe', 'inherit'],
     });
     const thiefOutput = text(thief.stdout);
-    const command = [...SOURCE_COMMAND, 'snapshot', '--config', config].join(' ');
+    const command = [...BUNDLE_COMMAND, 'snapshot', '--config', config].join(' ');
     const { stdout } = await promisify(execFile)('script', ['-qec', command, '/dev/null']);
     thief.kill('SIGKILL');
     expect(stdout).toContain('raft_snapshot-');
@@ -592,7 +592,7 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
     await rm(config);
     await promisify(execFile)('mkfifo', [config]);
     for (const command of ['status', 'list']) {
-      const limited = ['--signal=KILL', '60', ...SOURCE_COMMAND, command, '--config', config];
+      const limited = ['--signal=KILL', '60', ...BUNDLE_COMMAND, command, '--config', config];
       await expect(promisify(execFile)('timeout', limited)).rejects.toMatchObject({ signal: null });
     }
   },
@@ -624,7 +624,7 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
     const { stderr } = await inOwnEtc(
       fixture,
       prepare,
-      ...SOURCE_COMMAND,
+      ...BUNDLE_COMMAND,
       'init',
       'local',
       'path=/srv/snapshots',
@@ -680,7 +680,7 @@ async function filesOfService({ home }: CliFixture, ...args: readonly string[]):
   // The command only becomes the service if it uses the service's configuration.
   const prepare = `mkdir -p "$1/etc/vault.d"; cp "$1/snapshot.json" "$1/etc/vault.d"
     mount -t tmpfs none /run; mkdir /run/dbus; : >/run/dbus/system_bus_socket; export PATH="$1:$PATH"`;
-  const command = [...SOURCE_COMMAND, ...args].join(' ');
+  const command = [...BUNDLE_COMMAND, ...args].join(' ');
   await inOwnEtc({ home }, prepare, 'script', '-qec', command, '/dev/null').catch(() => undefined);
   return await ignoreMissing(readFile(inHome('systemd-run.files'), 'utf8'));
 }

@@ -6,10 +6,11 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
-import { createRecoveryFixture, SOURCE_COMMAND } from '../../support/fixtures/recovery-fixture.ts';
+import { createRecoveryFixture } from '../../support/fixtures/recovery-fixture.ts';
 import { createKeyPair } from '../../support/fixtures/signing-keys.ts';
 import { NOBODY } from '../../support/helpers/child.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { BUNDLE_COMMAND } from '../../support/program/program.ts';
 import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
 const exec = promisify(execFile);
@@ -60,7 +61,7 @@ async function createFixture() {
     destination: { local_storage: { path: join(theirs, 'snapshots') } },
     received: () => JSON.stringify(vault.requests),
     run: (command: string, config: string, env?: NodeJS.ProcessEnv) =>
-      runCommand([...SOURCE_COMMAND, ...command.split(' '), '--config', config], env),
+      runCommand([...BUNDLE_COMMAND, ...command.split(' '), '--config', config], env),
   };
 }
 
@@ -80,7 +81,7 @@ async function runOnHost(
     mkdir -p /etc/vault.d /etc/vault-snapshotd; mount --bind "$1/theirs" /etc/vault.d; mount --bind "$1/own" /etc/vault-snapshotd
     mount -t tmpfs -o mode=0755 none /run; mount -t tmpfs -o mode=0755 none /var/lib; shift; exec "$@"`;
   const isolated = ['unshare', '--mount', 'sh', '-ec', prepare, 'sh', home];
-  return await runCommand([...isolated, ...prefix, ...SOURCE_COMMAND, ...command.split(' ')], env);
+  return await runCommand([...isolated, ...prefix, ...BUNDLE_COMMAND, ...command.split(' ')], env);
 }
 
 describe("root's credentials for Vault", () => {
@@ -180,7 +181,7 @@ describe("root's credentials for Vault", () => {
   it("are asked for in a terminal, after the other user's URL was shown", async () => {
     const { vault, destination, write, runCommand, received } = await createFixture();
     const config = await write('theirs/snapshot.json', { addr: vault.address, ...destination });
-    const command = [...SOURCE_COMMAND, 'recover', 'secret/db', '--config', config].join(' ');
+    const command = [...BUNDLE_COMMAND, 'recover', 'secret/db', '--config', config].join(' ');
     const env = { VAULT_TOKEN: ROOT_SECRET, TYPED: 'typed-token\n' };
     const output = await runCommand(['script', '-qec', command, '/dev/null'], env);
     expect(received()).not.toContain(ROOT_SECRET);
@@ -198,7 +199,7 @@ describe("root's credentials for Vault", () => {
     const flags = ['--config', config, '--snapshot', file, '--keys', join(recovery.directory, 'keys')];
     const env = { PATH: `${join(recovery.directory, 'bin')}:${PATH}` };
     const output = await runCommand(
-      [...SOURCE_COMMAND, 'shell', ...flags, '--', 'live', 'vault', 'token', 'lookup'],
+      [...BUNDLE_COMMAND, 'shell', ...flags, '--', 'live', 'vault', 'token', 'lookup'],
       env,
     );
     expect(received()).not.toContain(ROOT_SECRET);

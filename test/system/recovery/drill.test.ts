@@ -11,11 +11,11 @@ import {
   isolatedServersIn,
   mountSecret,
   type RecoveryFixture,
-  SOURCE_COMMAND,
 } from '../../support/fixtures/recovery-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../support/program/program.ts';
 import { OPENBAO, OPENBAO_2_6, serverBinary, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
@@ -247,7 +247,7 @@ listener "tcp" {
   // The server and the drill share one network namespace, like the containers of a pod.
   const script = `ip link set lo up; ${prepare}
 ${binary} server -config=${config} >/dev/null 2>&1 &
-exec ${SOURCE_COMMAND.join(' ')} drill --json --config ${fixture.config}`;
+exec ${BUNDLE_COMMAND.join(' ')} drill --json --config ${fixture.config}`;
   const env = {
     PATH: `${fixture.directory}/bin:${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`,
     HOME: fixture.directory,
@@ -288,8 +288,8 @@ it('stops and names the cause if the state directory is deleted', async () => {
 it('needs no PATH, which cron and sudo might not set as expected', async () => {
   const fixture = await createRecoveryFixture(node);
   await fixture.take();
-  const args = [SOURCE_COMMAND[1], 'drill', '--config', fixture.config];
-  const child = spawn(SOURCE_COMMAND[0], args, { env: { PATH: '/nowhere', HOME: fixture.directory } });
+  const args = [BUNDLE_COMMAND[1], 'drill', '--config', fixture.config];
+  const child = spawn(BUNDLE_COMMAND[0], args, { env: { PATH: '/nowhere', HOME: fixture.directory } });
   const [stdout, stderr] = await Promise.all([text(child.stdout), text(child.stderr)]);
   expect(stdout, stderr).toContain('restored and read');
 });

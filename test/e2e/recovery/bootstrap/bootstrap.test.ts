@@ -15,12 +15,12 @@ import {
   mountSecret,
   type RecoveryFixture,
   type RecoveryOutput,
-  SOURCE_COMMAND,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { SEAL_STATUS } from '../../../support/fixtures/vault-client-fixture.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { itConcurrent, onTestFinished } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { UploadGate } from '../../../support/proxies/upload-gate.ts';
@@ -105,7 +105,7 @@ itConcurrent('bootstraps an empty server, even after kill -9 at each step', asyn
     'the snapshot to be applied': isSealedAgain,
   };
   for (const [step, isReached] of Object.entries(steps)) {
-    const [program, ...programArgs] = SOURCE_COMMAND;
+    const [program, ...programArgs] = BUNDLE_COMMAND;
     const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: fixture.directory };
     const child = spawn(program, [...programArgs, ...argsWith([])], { env, stdio: 'ignore' });
     await until(step, isReached);

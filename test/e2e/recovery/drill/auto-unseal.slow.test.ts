@@ -1,7 +1,8 @@
 // Tests the two ways in which `drill` logs in to a restored server with auto-unseal.
 
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { createRecoveryFixture, SOURCE_COMMAND } from '../../../support/fixtures/recovery-fixture.ts';
+import { createRecoveryFixture } from '../../../support/fixtures/recovery-fixture.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
 import { appRole } from '../../../support/servers/vault/vault-data.ts';
 import { type AutoUnsealed, startAutoUnsealed } from '../auto-unsealed.ts';
@@ -23,7 +24,7 @@ async function prepareHostWithoutKeys(settings: object = {}) {
 
 it('lets the key holders type several recovery keys', async () => {
   const { config, directory } = await prepareHostWithoutKeys();
-  const command = [...SOURCE_COMMAND, 'drill', '--config', config, '--keys', '-'];
+  const command = [...BUNDLE_COMMAND, 'drill', '--config', config, '--keys', '-'];
   const terminal = new Terminal(command, { PATH: '/usr/sbin:/usr/bin:/bin', HOME: directory });
   for (const [index, key] of [...cluster.keys.slice(0, 2), ''].entries()) {
     await terminal.until(`key ${index + 1} `);

@@ -11,9 +11,9 @@ import {
   createRecoveryFixture,
   expectNothingLeft,
   isolatedServersIn,
-  SOURCE_COMMAND,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -54,7 +54,7 @@ describe('shell', () => {
     const args = ['recover', 'secret/first', '--dry-run', '--config', fixture.config];
     const PATH = `${join(fixture.directory, 'bin')}:/usr/bin:/bin`;
     const env = { PATH, USER: 'mallory', HOME: fixture.directory, VAULT_TOKEN: node.rootToken };
-    const { stderr } = await promisify(execFile)(SOURCE_COMMAND[0], [SOURCE_COMMAND[1], ...args], { env });
+    const { stderr } = await promisify(execFile)(BUNDLE_COMMAND[0], [BUNDLE_COMMAND[1], ...args], { env });
     expect(stderr).toContain(`${userInfo().username} reads secret/first from ${name}\n`);
   });
 
@@ -92,7 +92,7 @@ describe('shell', () => {
       PATH: `${dirname(process.execPath)}:/usr/bin:/bin`,
       HOME: fixture.directory,
     };
-    const terminal = new Terminal([...SOURCE_COMMAND, 'shell', '--config', fixture.config], env);
+    const terminal = new Terminal([...BUNDLE_COMMAND, 'shell', '--config', fixture.config], env);
     for (const [index, key] of node.keys.slice(0, node.threshold).entries()) {
       await terminal.until(`Unseal or recovery key ${index + 1}`);
       terminal.type(`${key}\r`);
@@ -115,7 +115,7 @@ describe('shell', () => {
       HOME: fixture.directory,
     };
     const openShell = async () => {
-      const terminal = new Terminal([...SOURCE_COMMAND, 'shell', '--config', fixture.config], env);
+      const terminal = new Terminal([...BUNDLE_COMMAND, 'shell', '--config', fixture.config], env);
       await terminal.until('to clean up');
       terminal.type('echo the program is $PPID\r');
       await until('its process ID', async () => /program is \d+/.test(terminal.screen));

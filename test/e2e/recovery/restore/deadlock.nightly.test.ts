@@ -11,11 +11,11 @@ import {
   createRecoveryFixture,
   mountSecret,
   runRestore,
-  SOURCE_COMMAND,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { itConcurrent, onTestFinished } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { serverBinary, VAULT } from '../../../support/servers/install/binaries.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -30,7 +30,7 @@ const HINT_TIMEOUT_MS = 300_000;
  * autopilot, so that the next restore cannot deadlock, too.
  */
 async function runAndFollowHint(node: VaultNode, args: readonly string[]) {
-  const [program, main] = SOURCE_COMMAND;
+  const [program, main] = BUNDLE_COMMAND;
   const env = { PATH: process.env.PATH, VAULT_ADDR: node.address, VAULT_TOKEN: node.rootToken };
   const command = spawn(program, [main, ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] });
   onTestFinished(() => void command.kill('SIGKILL'));

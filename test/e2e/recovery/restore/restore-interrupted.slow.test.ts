@@ -12,11 +12,11 @@ import {
   mountSecret,
   type RecoveryOutput,
   runRestore,
-  SOURCE_COMMAND,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { itConcurrent } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { UploadGate } from '../../../support/proxies/upload-gate.ts';
@@ -131,7 +131,7 @@ itConcurrent('shows how to check the result if it is interrupted during the uplo
   const node = await startNode();
   const gate = await UploadGate.open(node.settings.port);
   const { fixture, clusterName } = await prepareSnapshot(node, gate.address);
-  const [program, ...programArgs] = SOURCE_COMMAND;
+  const [program, ...programArgs] = BUNDLE_COMMAND;
   const args = [...programArgs, 'restore', '--json', '--config', fixture.config, '--confirm', clusterName];
   const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: fixture.directory };
   const child = spawn(program, args, { env: { ...env, VAULT_TOKEN: node.rootToken } });

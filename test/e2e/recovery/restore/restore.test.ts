@@ -15,12 +15,12 @@ import {
   type RecoveryOutput,
   runRestore,
   runUndo,
-  SOURCE_COMMAND,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { createKeyPair } from '../../../support/fixtures/signing-keys.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
@@ -115,7 +115,7 @@ describe('restore with a single server', () => {
     await node.write('app/secret', { value: 'before' });
     const restored = await fixture.take();
     await node.write('app/secret', { value: 'after' });
-    const daemon = spawn(SOURCE_COMMAND[0], [SOURCE_COMMAND[1], '--config', daemonConfig], {
+    const daemon = spawn(BUNDLE_COMMAND[0], [BUNDLE_COMMAND[1], '--config', daemonConfig], {
       stdio: 'ignore',
     });
     const exited = once(daemon, 'exit');

@@ -9,9 +9,9 @@ import {
   createRecoveryFixture,
   mountSecret,
   type RecoveryFixture,
-  SOURCE_COMMAND,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
 import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
@@ -43,7 +43,7 @@ function startInTerminal(
   token = node.rootToken,
 ): Terminal {
   const PATH = `${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`;
-  const argv = [...SOURCE_COMMAND, command, '--config', fixture.config, '--keys', '-', ...args];
+  const argv = [...BUNDLE_COMMAND, command, '--config', fixture.config, '--keys', '-', ...args];
   return new Terminal(argv, { PATH, HOME: fixture.directory, VAULT_TOKEN: token });
 }
 

@@ -11,11 +11,11 @@ import {
   createRecoveryFixture,
   type RecoveryFixture,
   type RecoveryOutput,
-  SOURCE_COMMAND,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { createKeyPair } from '../../../support/fixtures/signing-keys.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
@@ -201,7 +201,7 @@ describe('recover', () => {
     const settings = { ...base, signing_key: { file }, public_key, frequency: '720h', retain: 1 };
     await writeFile(config, JSON.stringify(settings), { mode: 0o600 });
     await enable('sys/mounts/signed', 'transit');
-    const daemon = spawn(SOURCE_COMMAND[0], [SOURCE_COMMAND[1], '--config', config], { stdio: 'ignore' });
+    const daemon = spawn(BUNDLE_COMMAND[0], [BUNDLE_COMMAND[1], '--config', config], { stdio: 'ignore' });
     onTestFinished(() => void daemon.kill('SIGKILL'));
     const list = () => fixture.call(['list', '--json', '--config', config]);
     await until('a snapshot', async () => (await list()).rows[0]?.state === 'verified');
@@ -278,7 +278,7 @@ describe('recover', () => {
     }
     await fixture.take();
     await request('DELETE', 'sys/mounts/totp');
-    const [program, ...programArgs] = SOURCE_COMMAND;
+    const [program, ...programArgs] = BUNDLE_COMMAND;
     const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: fixture.directory };
     const args = [...programArgs, ...argsOf(fixture, 'totp/', ...confirmFlags)];
     const child = spawn(program, args, { env: { ...env, VAULT_TOKEN: node.rootToken } });

@@ -8,10 +8,10 @@ import {
   clusterNameOf,
   createRecoveryFixture,
   mountSecret,
-  SOURCE_COMMAND,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
 import { startAutoUnsealed } from '../auto-unsealed.ts';
 
@@ -58,7 +58,7 @@ it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or 
     const env = { PATH: `${fixture.directory}/bin:/usr/sbin:/usr/bin:/bin`, VAULT_TOKEN: source.rootToken };
     const command = ['recover', 'app/secret', '--yes', '--config', fixture.config, ...args, '--keys', '-'];
     await deleteSecret();
-    const terminal = new Terminal([...SOURCE_COMMAND, ...command], { ...env, HOME: fixture.directory });
+    const terminal = new Terminal([...BUNDLE_COMMAND, ...command], { ...env, HOME: fixture.directory });
     for (const [index, key] of keys.slice(0, 2).entries()) {
       await terminal.until(`key ${index + 1} of 2: `);
       terminal.type(`${key}\r`);

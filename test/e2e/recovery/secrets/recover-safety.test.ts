@@ -11,9 +11,9 @@ import {
   type RecoveryFixture,
   type RecoveryOutput,
   runRestore,
-  SOURCE_COMMAND,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
@@ -376,7 +376,7 @@ describe('on a terminal', () => {
     wrapper: readonly string[] = [],
   ): Terminal {
     const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: fixture.directory, VAULT_TOKEN };
-    return new Terminal([...wrapper, ...SOURCE_COMMAND, ...args, '--config', fixture.config], env);
+    return new Terminal([...wrapper, ...BUNDLE_COMMAND, ...args, '--config', fixture.config], env);
   }
 
   async function loseSecret() {

@@ -12,7 +12,7 @@ import {
 import { fromTemporaryCredentials } from '@aws-sdk/credential-providers';
 import { createProgramFixture, type Settings } from '../../../support/fixtures/program-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
-import { runProgram } from '../../../support/program/program.ts';
+import { runInProcess } from '../../../support/program/in-process.ts';
 import {
   adminClient,
   bucketSettings,
@@ -51,7 +51,7 @@ export async function createProofHost(
     ...destination,
   });
   const runCommand = async (...args: readonly string[]) => {
-    const { code, stdout, stderr } = await runProgram([...args, '--json', '--config', fixture.config]);
+    const { code, stdout, stderr } = await runInProcess([...args, '--json', '--config', fixture.config]);
     const { rows, problems }: { rows: OutputRow[]; problems: OutputProblem[] } = JSON.parse(stdout);
     return { code, rows, problems, stderr };
   };

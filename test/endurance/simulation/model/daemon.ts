@@ -1,6 +1,7 @@
 // Runs the real daemon or watcher. Only time, Vault, the destinations and drills are simulated.
 
 import { join } from 'node:path';
+import type { Clock } from '../../../../src/base/time/clock.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
 import { HOUR_MS } from '../../../../src/base/units.ts';
 import type { Task } from '../../../../src/cluster/jobs/job.ts';
@@ -70,8 +71,11 @@ export function startSimulatedDaemon(
       isDead: () => isDead,
     };
   };
+  const clock = clockOf(host);
   const system = {
     ...new FakeHost({}),
+    // Checking for alerts every 20 seconds would take most of this test's time.
+    clock: { ...clock, waitUntil: (_: Date, signal: AbortSignal) => sleep(STEP_MS, signal) },
     hostname: host.name,
     pid: ++lastPid,
     err(line: string) {
@@ -90,7 +94,7 @@ export function startSimulatedDaemon(
       host: system as never,
       path,
       isWatcher,
-      parts: partsOf(host, accessTo, cluster, observer),
+      parts: partsOf(host, clock, accessTo, cluster, observer),
       load: (running) =>
         load({ path, env: {}, kinds: simulatedDrivers(accessTo), running, isForRuns: !isWatcher }),
     },
@@ -124,21 +128,24 @@ export function startSimulatedDaemon(
   };
 }
 
-/** Returns the parts of the daemon that the simulation replaces: the clock, Vault and the drills. */
+function clockOf(host: SimulatedHost): Clock {
+  const now = () => new Date(Date.now() + host.aheadMs);
+  return {
+    now,
+    monotonicMs: () => Date.now() - START_MS,
+    waitUntil: (end, signal) => sleep(end.getTime() - now().getTime(), signal),
+  };
+}
+
+/** Returns the parts of the daemon that the simulation replaces: the cluster's clock, Vault and the drills. */
 function partsOf(
   host: SimulatedHost,
+  clock: Clock,
   accessTo: (location: string) => DestinationAccess,
   cluster: SimulatedCluster,
   observer: Observer,
 ): ReplaceableParts {
-  const clock: ReplaceableParts['clock'] = {
-    now: () => new Date(Date.now() + host.aheadMs),
-    monotonicMs: () => Date.now() - START_MS,
-    waitUntil: (end, signal) => sleep(end.getTime() - clock.now().getTime(), signal),
-  };
   return {
-    // Checking for alerts every 20 seconds would take most of this test's time.
-    clock: { ...clock, waitUntil: (_, signal) => sleep(STEP_MS, signal) },
     openCluster(loaded, options) {
       const opened = DEFAULT_PARTS.openCluster(loaded, options);
       for (const { storage } of opened.cluster.destinations)

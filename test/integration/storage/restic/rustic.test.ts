@@ -6,7 +6,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
-import { runProgram } from '../../../support/program/program.ts';
+import { runInProcess } from '../../../support/program/in-process.ts';
 import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
 import { keysOf, put } from '../../../support/storage/operations.ts';
 import { resticAt } from './restic.ts';
@@ -41,7 +41,7 @@ describe('the configuration of rustic', () => {
     const config = join(directory, 'snapshot.json');
     const restic_storage = { ...REPOSITORIES, password: 'correct horse', ...block };
     await writeFile(config, JSON.stringify({ spool_path: directory, restic_storage }), { mode: 0o600 });
-    const { code, stdout } = await runProgram(['list', '--json', '--config', config]);
+    const { code, stdout } = await runInProcess(['list', '--json', '--config', config]);
     expect(JSON.parse(stdout).problems).toMatchObject([{ code: 'storage_misconfigured', fix }]);
     expect(code).not.toBe(0);
   });

@@ -1,4 +1,5 @@
 import type { Reporter, SerializedError, TestCase, TestModule, TestSuite } from 'vitest/node';
+import { countStarts, formatStarts } from '../test/support/helpers/start-counter.ts';
 
 export interface Failure {
   readonly name: string;
@@ -15,6 +16,17 @@ export const summaryReporter: Reporter = {
     printSummary(passedCountOf(modules), failuresOf(modules, unhandledErrors));
   },
 };
+
+/** Returns a vitest reporter that prints how often the run has started the program and each server. */
+export function createStartsReporter(): Reporter {
+  // The shared servers are children of this process. The workers report their counts in each file's metadata.
+  const stopCounting = countStarts();
+  return {
+    onTestRunEnd(modules) {
+      console.log(formatStarts([stopCounting(), ...modules.map((module) => module.meta().starts ?? {})]));
+    },
+  };
+}
 
 export function printSummary(passedCount: number, failures: readonly Failure[]): void {
   for (const { name, message } of failures) console.log(`FAILED ${name}: ${message}`);

@@ -1,22 +1,20 @@
 // Tests what the real process does if it has a bug or cannot write its output.
 
-import { spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { createCliFixture } from '../../support/fixtures/cli-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { PROGRAM, runProgram } from '../../support/program/program.ts';
+import { PROGRAM, RunningProgram, runProgram } from '../../support/program/program.ts';
 
 const TOKEN = 'hvs.CAESIJlWkQ0vN3xYzAbCdEfGhIjKlMnOp';
 
 /** Runs a shell script in which `"$@"` is the program with these arguments. */
-function runInShell(script: string, args: readonly string[], cwd = '/') {
-  const { status, stderr } = spawnSync('bash', ['-c', script, 'bash', PROGRAM, ...args], {
-    cwd,
-    encoding: 'utf8',
-  });
-  return { status, stderr };
+async function runInShell(script: string, args: readonly string[], cwd = '/') {
+  const shell = spawn('bash', ['-c', script, 'bash', PROGRAM, ...args], { cwd });
+  const { code, stderr } = await new RunningProgram(shell).ended;
+  return { code, stderr };
 }
 
 it('prints the stack trace of an uncaught error, but no secrets', async () => {
@@ -39,8 +37,8 @@ it('prints the stack trace of an uncaught error, but no secrets', async () => {
 it('fails if the disk for its output is full', async () => {
   const fixture = await createCliFixture();
   await fixture.put(0.1);
-  expect(runInShell('"$@" >/dev/full', ['list', '--config', fixture.config])).toEqual({
-    status: 1,
+  expect(await runInShell('"$@" >/dev/full', ['list', '--config', fixture.config])).toEqual({
+    code: 1,
     stderr: expect.stringMatching(
       /^vault-snapshotd: cannot write to stdout: no space left on device \(ENOSPC\) \(failed\)\n/,
     ),
@@ -48,16 +46,16 @@ it('fails if the disk for its output is full', async () => {
 });
 
 it('fails if only a part of its output fits', async () => {
-  expect(runInShell('ulimit -f 1; "$@" >output', ['help'], await scratchDirectory())).toEqual({
-    status: 1,
+  expect(await runInShell('ulimit -f 1; "$@" >output', ['help'], await scratchDirectory())).toEqual({
+    code: 1,
     stderr: expect.stringContaining('cannot write to stdout: file too large (EFBIG)'),
   });
 });
 
-it('keeps the exit code of an error that it cannot print', () => {
-  expect(runInShell('"$@" >/dev/full 2>&1', ['no-such-command']).status).toBe(2);
+it('keeps the exit code of an error that it cannot print', async () => {
+  expect((await runInShell('"$@" >/dev/full 2>&1', ['no-such-command'])).code).toBe(2);
 });
 
-it('succeeds if the reader of its output has exited', () => {
-  expect(runInShell('exec > >(true); wait $!; "$@"', ['help'])).toEqual({ status: 0, stderr: '' });
+it('succeeds if the reader of its output has exited', async () => {
+  expect(await runInShell('exec > >(true); wait $!; "$@"', ['help'])).toEqual({ code: 0, stderr: '' });
 });

@@ -1,0 +1,10 @@
+// Vitest runs this file before each test file, in the worker.
+
+import { afterAll } from 'vitest';
+import { countStarts } from './helpers/start-counter.ts';
+
+const stopCounting = countStarts();
+// biome-ignore lint/correctness/noEmptyPattern: vitest requires that the first parameter is destructured.
+afterAll(({}, file) => {
+  file.meta.starts = stopCounting();
+});

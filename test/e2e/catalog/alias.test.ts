@@ -4,9 +4,10 @@ import { describe, expect } from 'vitest';
 import { ProgramHost, topicsOf } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
-import { Bucket, isRead, sharedS3 } from './setup/bucket.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
+import { Bucket, isRead } from './setup/bucket.ts';
 
-const [{ vault }, s3] = await Promise.all([sharedVault(), sharedS3()]);
+const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs()]);
 
 async function createHostWithAlias(bucket: Bucket): Promise<ProgramHost> {
   const aws_storage = { ...Object(bucket.settings().aws_storage), latest_alias: 'latestbackup.snap' };

@@ -6,9 +6,10 @@ import { describe, expect, it } from 'vitest';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
-import { Bucket, isCatalog, isRead, type ObjectRequest, sharedS3 } from './setup/bucket.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
+import { Bucket, isCatalog, isRead, type ObjectRequest } from './setup/bucket.ts';
 
-const [{ vault }, s3] = await Promise.all([sharedVault(), sharedS3()]);
+const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs()]);
 
 async function createFixture(retain: number) {
   const bucket = await Bucket.create(s3);

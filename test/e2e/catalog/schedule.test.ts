@@ -10,12 +10,13 @@ import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
 import { type Exchange, passThrough } from '../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
-import { Bucket, isRead, sharedS3 } from './setup/bucket.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
+import { Bucket, isRead } from './setup/bucket.ts';
 
 const INTERVAL_MS = 4_000;
 const frequency = `${INTERVAL_MS / 1000}s`;
 
-const [{ vault }, s3] = await Promise.all([sharedVault(), sharedS3()]);
+const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs()]);
 
 /** Runs the daemon until it has stored three snapshots, and checks that each has its own interval. */
 async function expectOnePerInterval(host: ProgramHost): Promise<void> {

@@ -7,16 +7,17 @@ import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import { until } from '../../support/helpers/wait.ts';
 import type { RunningProgram } from '../../support/program/program.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { startCluster } from '../../support/servers/vault/cluster.ts';
 import { appRole } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
-import { Bucket, sharedS3 } from '../catalog/setup/bucket.ts';
+import { Bucket } from '../catalog/setup/bucket.ts';
 
 const INTERVAL_MS = 4_000;
 const RETAIN = 3;
 const SKIPPING = /Not running on leader node, skipping\./;
 
-const s3 = await sharedS3();
+const s3 = await sharedSeaweedfs();
 
 it('continues on the new leader after the old one is killed, and alerts if snapshots are missing or overdue', async () => {
   const { cluster, bucket, webhook, hosts, daemons } = await createFixture();

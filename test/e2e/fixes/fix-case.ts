@@ -4,7 +4,7 @@ import type { Problem } from '../../../src/monitoring/problems/problem.ts';
 import type { Topic } from '../../../src/monitoring/problems/topics.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
-import { startSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { startCluster, type VaultCluster } from '../../support/servers/vault/cluster.ts';
 import { type FixServers, Fixture } from './fixture.ts';
 import { followFix, type Operator } from './follow-fix.ts';
@@ -61,10 +61,10 @@ export async function describeFixes(
 }
 
 async function startServers(): Promise<FixServers> {
-  const [{ vault }, s3] = await Promise.all([sharedVault(), startSeaweedfs({ checksSignatures: false })]);
+  const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs({ checksSignatures: false })]);
   let cluster: Promise<VaultCluster> | undefined;
   afterAll(async () => {
-    await Promise.all([s3.stop(), (await cluster)?.remove()]);
+    await (await cluster)?.remove();
   });
   return { vault, s3, cluster: () => (cluster ??= startCluster(2, { performanceMultiplier: 10 })) };
 }

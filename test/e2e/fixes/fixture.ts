@@ -12,7 +12,7 @@ import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import type { Status } from '../../support/fixtures/example-states.ts';
 import type { Settings } from '../../support/fixtures/program-fixture.ts';
 import type { RunningProgram } from '../../support/program/program.ts';
-import type { S3Server } from '../../support/servers/storage/s3-server.ts';
+import type { S3Access } from '../../support/servers/storage/s3-server.ts';
 import type { VaultCluster } from '../../support/servers/vault/cluster.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 import { Bucket } from '../catalog/setup/bucket.ts';
@@ -20,7 +20,7 @@ import { Bucket } from '../catalog/setup/bucket.ts';
 /** The servers that all cases of a test file share. A case that would disturb the others starts its own. */
 export interface FixServers {
   readonly vault: VaultNode;
-  readonly s3: S3Server;
+  readonly s3: S3Access;
   /** Returns a cluster of two nodes, which is started at the first call. */
   cluster(): Promise<VaultCluster>;
 }

@@ -7,7 +7,7 @@ import { createProgramFixture } from '../../support/fixtures/program-fixture.ts'
 import { verifyArchiveBuffer } from '../../support/fixtures/verify-archive-buffer.ts';
 import { linesOf, READABLE_LOG } from '../../support/program/log-lines.ts';
 import { runProgram } from '../../support/program/program.ts';
-import { type Azurite, startAzurite } from '../../support/servers/storage/azurite.ts';
+import { type Azurite, sharedAzurite } from '../../support/servers/storage/azurite.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { type AppRole, appRole } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
@@ -18,13 +18,11 @@ let role: AppRole;
 let container: string;
 
 beforeAll(async () => {
-  [azurite, vault] = await Promise.all([startAzurite(), startVault()]);
+  [azurite, vault] = await Promise.all([sharedAzurite(), startVault()]);
   role = await appRole(vault);
 });
 
-afterAll(async () => {
-  await Promise.all([azurite.stop(), removeVault(vault)]);
-});
+afterAll(() => removeVault(vault));
 
 beforeEach(async () => {
   container = await azurite.newContainer();

@@ -14,7 +14,7 @@ import { until } from '../../support/helpers/wait.ts';
 import { configurationOf } from '../../support/program/destinations.ts';
 import { filesBelow, leaksIn } from '../../support/program/leaks.ts';
 import { runProgram, startProgram } from '../../support/program/program.ts';
-import { STORE_NAMES, StorageServers } from '../../support/program/storage-servers.ts';
+import { newDestination, STORE_NAMES } from '../../support/program/storage-servers.ts';
 import { serverBinary, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
 import { AZURITE_KEY } from '../../support/servers/storage/azurite.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
@@ -34,17 +34,16 @@ const PLANTED = {
   wrongKey: 'planted-key-that-the-store-refuses',
 } as const;
 
-let stores: StorageServers;
 let vault: VaultNode;
 let role: AppRole;
 
 beforeAll(async () => {
-  [stores, vault] = await Promise.all([StorageServers.start(), startVault({ shares: 3, threshold: 2 })]);
+  vault = await startVault({ shares: 3, threshold: 2 });
   role = await appRole(vault);
 });
 
 afterAll(async () => {
-  await Promise.all([stores?.stop(), vault && removeVault(vault)]);
+  if (vault) await removeVault(vault);
 });
 
 /** Returns the arguments and environments of a process and all its descendants. */
@@ -70,7 +69,7 @@ function readProcessTree(pid: number): string {
 
 /** Creates a host that uses as many settings as possible. One destination rejects the credentials. */
 async function createFullFixture(receiver: WebReceiver, port: number) {
-  const destinations = await Promise.all(STORE_NAMES.map((name) => stores.newDestination(name)));
+  const destinations = await Promise.all(STORE_NAMES.map((name) => newDestination(name)));
   const s3 = destinations.find(({ name }) => name === 's3')!;
   const blocks = configurationOf(destinations);
   const refusedDestination = {

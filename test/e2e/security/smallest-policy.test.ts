@@ -6,7 +6,7 @@ import {
   generateBlobSASQueryParameters,
   StorageSharedKeyCredential,
 } from '@azure/storage-blob';
-import { afterAll, describe, expect } from 'vitest';
+import { describe, expect } from 'vitest';
 import { objectKey } from '../../../src/base/object-key.ts';
 import { takenAt } from '../../../src/snapshot/name.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
@@ -14,8 +14,8 @@ import { type Settings, sharedVault } from '../../support/fixtures/program-fixtu
 import { itConcurrent } from '../../support/helpers/test-end.ts';
 import { configurationOf, namesAt } from '../../support/program/destinations.ts';
 import {
+  newDestination,
   type ProxiedDestination,
-  StorageServers,
   type StoreName,
 } from '../../support/program/storage-servers.ts';
 import { type Exchange, passThrough } from '../../support/proxies/proxy.ts';
@@ -50,15 +50,14 @@ const CLOUDS: readonly Cloud[] = [
   },
 ];
 
-const [{ vault }, stores] = await Promise.all([sharedVault(), StorageServers.start()]);
-afterAll(() => stores.stop());
+const { vault } = await sharedVault();
 
 describe('a daemon that can only put, list and delete', () => {
   for (const { name, store, missingPermission, restrict } of CLOUDS) {
     itConcurrent(
       `takes one snapshot per interval, deletes its old ones and names the permission: ${name}`,
       async () => {
-        const destination = await stores.newDestination(store);
+        const destination = await newDestination(store);
         const foreignKey = objectKey(`${destination.prefix}/${OLD_AGENT_SNAPSHOT}`);
         await put(destination.storage, 'a snapshot of the old agent', { key: foreignKey });
         const host = await ProgramHost.create(vault, {

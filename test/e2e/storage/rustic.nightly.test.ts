@@ -3,17 +3,16 @@
 
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import { afterAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { type ArchiveTier, startArchiveTier } from '../../support/fakes/s3/archive-tier.ts';
 import { clusterNameOf } from '../../support/fixtures/recovery-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { makeSplitRepository } from '../../support/servers/storage/rustic.ts';
-import { startSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
-const server = await startSeaweedfs();
-afterAll(() => server.stop());
+const server = await sharedSeaweedfs();
 
 /** Creates a host whose whole cold repository is in the archive tier from the start. */
 async function createFixture(retain: number) {

@@ -4,7 +4,7 @@ import { watch } from 'node:fs';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
-import { afterAll, expect, it } from 'vitest';
+import { expect, it } from 'vitest';
 import { SnapshotProxy } from '../../support/fakes/vault/snapshot-proxy.ts';
 import { runCommand } from '../../support/fixtures/cli-fixture.ts';
 import { createProgramFixture, sharedVault } from '../../support/fixtures/program-fixture.ts';
@@ -15,18 +15,17 @@ import { until } from '../../support/helpers/wait.ts';
 import { bytesAt, configurationOf, localDestination, namesAt } from '../../support/program/destinations.ts';
 import { runInProcess } from '../../support/program/in-process.ts';
 import { runProgram } from '../../support/program/program.ts';
-import { STORE_NAMES, StorageServers } from '../../support/program/storage-servers.ts';
+import { newDestination, STORE_NAMES, unfinishedUploads } from '../../support/program/storage-servers.ts';
 
 /** A snapshot of this size is uploaded in two parts. */
 const SNAPSHOT_BYTES = 10_000_000;
 
-const [{ vault, role }, stores] = await Promise.all([sharedVault(SNAPSHOT_BYTES), StorageServers.start()]);
-afterAll(() => stores.stop());
+const { vault, role } = await sharedVault(SNAPSHOT_BYTES);
 
 it('delivers the same verified snapshot to two directories and three stores', async () => {
   const fixture = await createProgramFixture(vault.address, role);
   const locals = ['one', 'two'].map((name) => localDestination(name, join(fixture.directory, name)));
-  const remotes = await Promise.all(STORE_NAMES.map((name) => stores.newDestination(name)));
+  const remotes = await Promise.all(STORE_NAMES.map((name) => newDestination(name)));
   const destinations = [...locals, ...remotes];
   // Retention removes the first snapshot.
   await fixture.configure({ ...configurationOf(destinations), retain: 1 });
@@ -47,12 +46,12 @@ it('delivers the same verified snapshot to two directories and three stores', as
       expect(sha256Hex(await bytesAt(destination, name)), destination.name).toBe(sha256Hex(archive));
     }
   }
-  for (const destination of remotes) expect(await stores.unfinishedUploads(destination)).toEqual([]);
+  for (const destination of remotes) expect(await unfinishedUploads(destination)).toEqual([]);
 });
 
 it('keeps the latest snapshot under an alias, which S3, GCS and Azure copy themselves', async () => {
   const fixture = await createProgramFixture(vault.address, role);
-  const remotes = await Promise.all(STORE_NAMES.map((name) => stores.newDestination(name)));
+  const remotes = await Promise.all(STORE_NAMES.map((name) => newDestination(name)));
   const destinations = [localDestination('disk', join(fixture.directory, 'disk')), ...remotes];
   const aliases = Object.fromEntries(
     destinations.map(({ name }) => [name, { latest_alias: 'latestbackup' }]),
@@ -78,7 +77,7 @@ it('keeps the latest snapshot under an alias, which S3, GCS and Azure copy thems
 
 it('uploads the alias if the service refuses to copy', async () => {
   const fixture = await createProgramFixture(vault.address, role);
-  const destination = await stores.newDestination('s3');
+  const destination = await newDestination('s3');
   const unsupported = { status: 501, body: '<Error><Code>NotImplemented</Code></Error>' };
   destination.proxy.interfere = (request) => (request?.isCopy ? unsupported : undefined);
   await fixture.configure({
@@ -94,7 +93,7 @@ it('uploads the alias if the service refuses to copy', async () => {
   expect(sha256Hex(await bytesAt(destination, 'latest.snap'))).toBe(
     sha256Hex(await bytesAt(destination, name)),
   );
-  expect(await stores.unfinishedUploads(destination)).toEqual([]);
+  expect(await unfinishedUploads(destination)).toEqual([]);
 });
 
 it.each([
@@ -105,7 +104,7 @@ it.each([
   // Only the checksums at the end of the archive reveal this change, long after the uploads have started.
   vaultProxy.fault = { kind: 'flip', bit: 6_400_003 };
   const fixture = await createProgramFixture(vaultProxy.address, role);
-  const remotes = await Promise.all(STORE_NAMES.map((name) => stores.newDestination(name)));
+  const remotes = await Promise.all(STORE_NAMES.map((name) => newDestination(name)));
   const completedUploads: string[] = [];
   for (const { name, proxy } of remotes)
     proxy.interfere = (request) => {
@@ -126,7 +125,7 @@ it.each([
 });
 
 it('keeps only the latest snapshot in a bucket with a static name', async () => {
-  const bucket = await stores.newDestination('s3');
+  const bucket = await newDestination('s3');
   const settings = configurationOf([bucket], { s3: { s3_static_snapshot_name: 'vault' } });
   const fixture = await createProgramFixture(vault.address, role, settings);
   const checksums = new Set<string>();

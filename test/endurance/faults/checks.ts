@@ -8,10 +8,9 @@ import { until } from '../../support/helpers/wait.ts';
 import { expectCompleteAt, namesAt } from '../../support/program/destinations.ts';
 import type { LogLine } from '../../support/program/log-lines.ts';
 import type { ProgramResult } from '../../support/program/program.ts';
-import type { ProxiedDestination } from '../../support/program/storage-servers.ts';
+import { type ProxiedDestination, unfinishedUploads } from '../../support/program/storage-servers.ts';
 import type { ExpectedEnd, Experiment } from './experiments.ts';
 import { type Host, RETAINED } from './host.ts';
-import type { Servers } from './servers.ts';
 
 const RETRIES = 5;
 
@@ -151,10 +150,7 @@ function canEndWithoutManifest({ fault, point }: Experiment): boolean {
   return fault.end(point).outcome !== 'complete' && ['commit', 'readback', 'manifest'].includes(point);
 }
 
-export async function expectNoLeftovers(
-  { fixture, experiment, destination }: Host,
-  { stores }: Servers,
-): Promise<void> {
+export async function expectNoLeftovers({ fixture, experiment, destination }: Host): Promise<void> {
   expect(await leftoversIn(fixture.state)).toEqual([]);
   if (experiment.store === 'local') {
     expect((await listTree(fixture.destination)).filter((path) => path.includes('.partial'))).toEqual([]);
@@ -165,7 +161,7 @@ export async function expectNoLeftovers(
   // day.
   const { action } = experiment.fault;
   if (action === 'kill' || action === 'gone' || experiment.id === 's3/open/cut-after') return;
-  expect(await stores.unfinishedUploads(destination as ProxiedDestination)).toEqual([]);
+  expect(await unfinishedUploads(destination as ProxiedDestination)).toEqual([]);
 }
 
 export function expectNoSecret(secrets: readonly string[], texts: readonly string[]): void {

@@ -20,7 +20,11 @@ import {
 } from '../../support/program/destinations.ts';
 import { linesOf, READABLE_LOG } from '../../support/program/log-lines.ts';
 import { type Environment, type RunningProgram, startProgram } from '../../support/program/program.ts';
-import type { ProxiedDestination, StorageServers } from '../../support/program/storage-servers.ts';
+import {
+  newDestination,
+  type ProxiedDestination,
+  recreateBucket,
+} from '../../support/program/storage-servers.ts';
 import { FaultProxy } from '../../support/proxies/fault-proxy.ts';
 import type { Experiment } from './experiments.ts';
 import { injectFault } from './inject.ts';
@@ -80,9 +84,7 @@ export class Host {
     };
     const fixture = await createProgramFixture(vaultProxy.address, vault.role, settings);
     const destination =
-      store === 'local'
-        ? localDestination('local', fixture.destination)
-        : await servers.stores.newDestination(store);
+      store === 'local' ? localDestination('local', fixture.destination) : await newDestination(store);
 
     await Promise.all([mkdir(fixture.state), mkdir(fixture.destination)]);
     await mountDisk(experiment, fixture, vault);
@@ -137,7 +139,7 @@ export class Host {
    * Deletes snapshots like another process. `meanwhile` is called while the bucket does not exist. The next
    * run creates a missing directory itself.
    */
-  async deleteSnapshots(stores: StorageServers, meanwhile: () => Promise<void>): Promise<void> {
+  async deleteSnapshots(meanwhile: () => Promise<void>): Promise<void> {
     const { action } = this.experiment.fault;
     const { snapshots, manifests } = await namesAt(this.destination);
     const names = action === 'deleted' ? this.existingSnapshots.slice(-1) : snapshots;
@@ -149,7 +151,7 @@ export class Host {
     for (const key of keys) await this.destination.storage.delete(key, NEVER_ABORTED);
     if (action !== 'recreated') return;
     if (this.experiment.store === 'local') await rm(this.fixture.destination, { recursive: true });
-    else await stores.recreate(this.destination as ProxiedDestination, meanwhile);
+    else await recreateBucket(this.destination as ProxiedDestination, meanwhile);
   }
 
   /** Returns the daemon's status. Undefined if no daemon is running. */

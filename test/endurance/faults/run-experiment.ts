@@ -37,10 +37,10 @@ export async function runExperiment(experiment: Experiment, servers: Servers): P
   try {
     host = await Host.open(experiment, servers);
     const { action } = experiment.fault;
-    if (action === 'twice') await runTwoDaemons(host, servers, judge, programs);
+    if (action === 'twice') await runTwoDaemons(host, judge, programs);
     else if (action in LOSSES)
-      await runWithLoss(host, servers, judge, programs, LOSSES[action as keyof typeof LOSSES]);
-    else await runOneProgram(host, servers, judge, programs);
+      await runWithLoss(host, judge, programs, LOSSES[action as keyof typeof LOSSES]);
+    else await runOneProgram(host, judge, programs);
   } catch (error) {
     judge.failures.push(
       `the experiment ended early: ${error instanceof Error ? error.message : String(error)}`,
@@ -56,12 +56,7 @@ export async function runExperiment(experiment: Experiment, servers: Servers): P
 }
 
 /** Runs the program into the fault, repairs the fault, and checks that a daemon recovers. */
-async function runOneProgram(
-  host: Host,
-  servers: Servers,
-  judge: Judge,
-  programs: RunningProgram[],
-): Promise<void> {
+async function runOneProgram(host: Host, judge: Judge, programs: RunningProgram[]): Promise<void> {
   const { fault } = host.experiment;
   const startProgram = (args: readonly string[] = []) => {
     const program = host.start(args);
@@ -89,7 +84,7 @@ async function runOneProgram(
   await waitForCleanup(host);
   outputs.push(JSON.stringify(await host.status()));
   await stopDaemon(lastDaemon, judge, outputs);
-  await judgeEnd(host, servers, judge, outputs);
+  await judgeEnd(host, judge, outputs);
 }
 
 /** Waits until `--once` has exited, and checks its log and exit code. */
@@ -162,26 +157,16 @@ async function stopDaemon(daemon: RunningProgram, judge: Judge, outputs: string[
   await judge.check('ended', () => expect({ code, signal }).toEqual({ code: 0, signal: null }));
 }
 
-async function judgeEnd(
-  host: Host,
-  servers: Servers,
-  judge: Judge,
-  outputs: readonly string[],
-): Promise<void> {
+async function judgeEnd(host: Host, judge: Judge, outputs: readonly string[]): Promise<void> {
   await judge.check('tidy', () => checks.expectTidy(host));
   await judge.check('manifests', () => checks.expectManifests(host));
-  await judge.check('leftovers', () => checks.expectNoLeftovers(host, servers));
+  await judge.check('leftovers', () => checks.expectNoLeftovers(host));
   const secrets = await host.vault.secrets();
   await judge.check('secret', () => checks.expectNoSecret(secrets, outputs));
 }
 
 /** Runs two independent daemons with the same destination. Both take two snapshots at the same time. */
-async function runTwoDaemons(
-  host: Host,
-  servers: Servers,
-  judge: Judge,
-  programs: RunningProgram[],
-): Promise<void> {
+async function runTwoDaemons(host: Host, judge: Judge, programs: RunningProgram[]): Promise<void> {
   const outputs: string[] = [];
   for (const state of [host.fixture.state, join(host.fixture.directory, 'state-2')]) {
     await host.configure({ spool_path: state });
@@ -205,13 +190,12 @@ async function runTwoDaemons(
   await withBothDaemons((daemon) => stopDaemon(daemon, judge, outputs));
   // A stop cancels retention, which can leave the manifest of a deleted snapshot for the next time.
   await host.start(['prune']).ended;
-  await judgeEnd(host, servers, judge, outputs);
+  await judgeEnd(host, judge, outputs);
 }
 
 /** Deletes snapshots between two runs of a daemon. */
 async function runWithLoss(
   host: Host,
-  servers: Servers,
   judge: Judge,
   programs: RunningProgram[],
   missingCount: number,
@@ -223,7 +207,7 @@ async function runWithLoss(
   const hasListed = async () => (await host.status())?.destinations[0]?.snapshots;
   await until('the daemon to know what is stored', hasListed, 20_000);
 
-  await host.deleteSnapshots(servers.stores, async () => {
+  await host.deleteSnapshots(async () => {
     daemon.signal('SIGUSR1');
     await daemon.line(RUN_ENDED);
   });
@@ -234,7 +218,7 @@ async function runWithLoss(
 
   const outputs = [JSON.stringify(await host.status())];
   await stopDaemon(daemon, judge, outputs);
-  await judge.check('leftovers', () => checks.expectNoLeftovers(host, servers));
+  await judge.check('leftovers', () => checks.expectNoLeftovers(host));
   const secrets = await host.vault.secrets();
   await judge.check('secret', () => checks.expectNoSecret(secrets, outputs));
 }

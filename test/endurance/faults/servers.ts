@@ -6,7 +6,6 @@ import type { Storage } from '../../../src/storage/storage.ts';
 import { createProgramFixture, snapshotsIn } from '../../support/fixtures/program-fixture.ts';
 import type { TestDestination } from '../../support/program/destinations.ts';
 import { runProgram } from '../../support/program/program.ts';
-import { StorageServers } from '../../support/program/storage-servers.ts';
 import { AZURITE_KEY } from '../../support/servers/storage/azurite.ts';
 import { startCluster, VaultCluster } from '../../support/servers/vault/cluster.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
@@ -120,16 +119,7 @@ export class TestVault {
 
 /** The servers of all experiments. Each Vault starts when the first experiment needs it. */
 export class Servers {
-  readonly stores: StorageServers;
   readonly #vaults = new Map<VaultName, Promise<TestVault>>();
-
-  private constructor(stores: StorageServers) {
-    this.stores = stores;
-  }
-
-  static async start(): Promise<Servers> {
-    return new Servers(await StorageServers.start());
-  }
 
   async vault(name: VaultName): Promise<TestVault> {
     const vault = this.#vaults.get(name) ?? TestVault.start(name);
@@ -139,9 +129,8 @@ export class Servers {
 
   async stop(): Promise<void> {
     const vaults = await Promise.allSettled(this.#vaults.values());
-    await Promise.all([
-      this.stores.stop(),
-      ...vaults.map((vault) => (vault.status === 'fulfilled' ? vault.value.remove() : undefined)),
-    ]);
+    await Promise.all(
+      vaults.map((vault) => (vault.status === 'fulfilled' ? vault.value.remove() : undefined)),
+    );
   }
 }

@@ -18,7 +18,7 @@ import {
   namesAt,
 } from '../../support/program/destinations.ts';
 import { runProgram } from '../../support/program/program.ts';
-import { StorageServers } from '../../support/program/storage-servers.ts';
+import { newDestination } from '../../support/program/storage-servers.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { type AppRole, appRole, fillVault } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
@@ -36,18 +36,15 @@ const RETAINED = 2;
 
 let vault: VaultNode;
 let role: AppRole;
-let stores: StorageServers;
 
 beforeAll(async () => {
-  [vault, stores] = await Promise.all([startVault(), StorageServers.start()]);
+  vault = await startVault();
   role = await appRole(vault);
   // More than one chunk, so that the upload starts before the archive is complete.
   await fillVault(vault, 700_000);
 });
 
-afterAll(async () => {
-  await Promise.all([removeVault(vault), stores.stop()]);
-});
+afterAll(() => removeVault(vault));
 
 /** Kills the program at this operation. Resolves with false if it exits before that. */
 async function runAndKill({ config }: ProgramFixture, operation: number, moment: string): Promise<boolean> {
@@ -109,10 +106,7 @@ describe('a run that is killed at any file operation', () => {
     const points = await atEachPoint(async () => {
       const fixture = await createProgramFixture(vault.address, role, { retain: RETAINED });
       // The spool file is linked into the directory while it is still being uploaded to the bucket.
-      const destinations = [
-        localDestination('local', fixture.destination),
-        await stores.newDestination('s3'),
-      ];
+      const destinations = [localDestination('local', fixture.destination), await newDestination('s3')];
       await fixture.configure(configurationOf(destinations));
       for (let run = 0; run < RETAINED; run++) await runSuccessfully(fixture);
       return async (operation, moment) => {

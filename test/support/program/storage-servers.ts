@@ -2,9 +2,9 @@ import { DeleteBucketCommand, ListMultipartUploadsCommand } from '@aws-sdk/clien
 import { HostileGcs } from '../fakes/gcs/hostile-gcs.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
 import { FaultProxy } from '../proxies/fault-proxy.ts';
-import { AZURITE_ACCOUNT, AZURITE_KEY, type Azurite, startAzurite } from '../servers/storage/azurite.ts';
-import { adminClient, bucketSettings, makeBucket, type S3Server } from '../servers/storage/s3-server.ts';
-import { startSeaweedfs } from '../servers/storage/seaweedfs.ts';
+import { AZURITE_ACCOUNT, AZURITE_KEY, sharedAzurite } from '../servers/storage/azurite.ts';
+import { adminClient, bucketSettings, makeBucket } from '../servers/storage/s3-server.ts';
+import { sharedSeaweedfs } from '../servers/storage/seaweedfs.ts';
 import { newBucket } from '../storage/buckets.ts';
 import { openStorage } from '../storage/open-storage.ts';
 import type { TestDestination } from './destinations.ts';
@@ -20,111 +20,91 @@ export interface ProxiedDestination extends TestDestination {
   readonly proxy: FaultProxy;
 }
 
-interface Servers {
-  readonly s3: S3Server;
-  readonly azurite: Azurite;
+/** Creates an empty bucket or container behind its own proxy, for the current test. */
+export async function newDestination(name: StoreName): Promise<ProxiedDestination> {
+  const destination = await createDestination(name);
+  onTestFinished(async () => {
+    destination.proxy.stop();
+    await destination.storage.close();
+  });
+  return destination;
 }
 
-/** Runs servers for S3, Google Cloud Storage and Azure on loopback. */
-export class StorageServers {
-  readonly #servers: Servers;
+async function createDestination(name: StoreName): Promise<ProxiedDestination> {
+  if (name === 'gcs') return await newGcs();
+  return name === 'azurite' ? await newAzurite() : await newS3();
+}
 
-  private constructor(servers: Servers) {
-    this.#servers = servers;
+/**
+ * Deletes an empty bucket or container, so that it is created again. `meanwhile` only runs for Azure, while
+ * the container is missing.
+ */
+export async function recreateBucket(
+  { name, settings }: ProxiedDestination,
+  meanwhile: () => Promise<void>,
+): Promise<void> {
+  if (name === 'azurite') {
+    const azurite = await sharedAzurite();
+    const container = String(settings.container_name);
+    await azurite.service.deleteContainer(container);
+    await meanwhile();
+    await azurite.service.createContainer(container);
+    return;
   }
+  // SeaweedFS creates the bucket again when it receives the next object.
+  const admin = adminClient(await sharedSeaweedfs());
+  try {
+    await admin.send(new DeleteBucketCommand({ Bucket: String(settings.s3_bucket) }));
+  } finally {
+    admin.destroy();
+  }
+}
 
-  static async start(): Promise<StorageServers> {
-    const [s3, azurite] = await Promise.all([startSeaweedfs(), startAzurite()]);
-    return new StorageServers({ s3, azurite });
+/** Returns the keys of unfinished multipart uploads. The list is always empty for GCS and Azure. */
+export async function unfinishedUploads({ name, settings }: ProxiedDestination): Promise<readonly string[]> {
+  if (name !== 's3') return [];
+  const admin = adminClient(await sharedSeaweedfs());
+  try {
+    const { Uploads = [] } = await admin.send(
+      new ListMultipartUploadsCommand({ Bucket: String(settings.s3_bucket), Prefix: FOLDER }),
+    );
+    return Uploads.map(({ Key = '' }) => Key);
+  } finally {
+    admin.destroy();
   }
+}
 
-  async stop(): Promise<void> {
-    await Promise.all(Object.values(this.#servers).map((server) => server.stop()));
-  }
+async function newS3(): Promise<ProxiedDestination> {
+  const server = await sharedSeaweedfs();
+  const [bucket, proxy] = [newBucket(), await FaultProxy.start('aws', server.endpoint)];
+  await makeBucket(server, bucket);
+  const store = bucketSettings({ ...server, endpoint: proxy.address }, bucket);
+  const settings = { name: 's3', s3_key_prefix: FOLDER, ...store };
+  const storage = openStorage({ kind: 'aws', block: { ...settings, s3_endpoint: server.endpoint } });
+  return { name: 's3', block: 'aws_storage', settings, prefix: FOLDER, storage, proxy };
+}
 
-  /** Creates an empty bucket or container behind its own proxy, for the current test. */
-  async newDestination(name: StoreName): Promise<ProxiedDestination> {
-    const destination = await this.#create(name);
-    onTestFinished(async () => {
-      destination.proxy.stop();
-      await destination.storage.close();
-    });
-    return destination;
-  }
+async function newGcs(): Promise<ProxiedDestination> {
+  const gcs = await HostileGcs.start();
+  onTestFinished(() => gcs.close());
+  const [bucket, proxy] = [newBucket(), await FaultProxy.start('gcp', gcs.endpoint)];
+  const settings = { name: 'gcs', bucket, prefix: FOLDER, endpoint: proxy.address };
+  const storage = openStorage({ kind: 'gcp', block: { ...settings, endpoint: gcs.endpoint } });
+  return { name: 'gcs', block: 'google_storage', settings, prefix: FOLDER, storage, proxy };
+}
 
-  async #create(name: StoreName): Promise<ProxiedDestination> {
-    if (name === 'gcs') return await this.#newGcs();
-    return name === 'azurite' ? await this.#newAzurite() : await this.#newS3();
-  }
-
-  /**
-   * Deletes an empty bucket or container, so that it is created again. `meanwhile` only runs for Azure, while
-   * the container is missing.
-   */
-  async recreate({ name, settings }: ProxiedDestination, meanwhile: () => Promise<void>): Promise<void> {
-    const { s3, azurite } = this.#servers;
-    if (name === 'azurite') {
-      const container = String(settings.container_name);
-      await azurite.service.deleteContainer(container);
-      await meanwhile();
-      await azurite.service.createContainer(container);
-      return;
-    }
-    // SeaweedFS creates the bucket again when it receives the next object.
-    const admin = adminClient(s3);
-    try {
-      await admin.send(new DeleteBucketCommand({ Bucket: String(settings.s3_bucket) }));
-    } finally {
-      admin.destroy();
-    }
-  }
-
-  /** Returns the keys of unfinished multipart uploads. The list is always empty for GCS and Azure. */
-  async unfinishedUploads({ name, settings }: ProxiedDestination): Promise<readonly string[]> {
-    if (name !== 's3') return [];
-    const admin = adminClient(this.#servers.s3);
-    try {
-      const { Uploads = [] } = await admin.send(
-        new ListMultipartUploadsCommand({ Bucket: String(settings.s3_bucket), Prefix: FOLDER }),
-      );
-      return Uploads.map(({ Key = '' }) => Key);
-    } finally {
-      admin.destroy();
-    }
-  }
-
-  async #newS3(): Promise<ProxiedDestination> {
-    const server = this.#servers.s3;
-    const [bucket, proxy] = [newBucket(), await FaultProxy.start('aws', server.endpoint)];
-    await makeBucket(server, bucket);
-    const store = bucketSettings({ ...server, endpoint: proxy.address }, bucket);
-    const settings = { name: 's3', s3_key_prefix: FOLDER, ...store };
-    const storage = openStorage({ kind: 'aws', block: { ...settings, s3_endpoint: server.endpoint } });
-    return { name: 's3', block: 'aws_storage', settings, prefix: FOLDER, storage, proxy };
-  }
-
-  async #newGcs(): Promise<ProxiedDestination> {
-    const gcs = await HostileGcs.start();
-    onTestFinished(() => gcs.close());
-    const [bucket, proxy] = [newBucket(), await FaultProxy.start('gcp', gcs.endpoint)];
-    const settings = { name: 'gcs', bucket, prefix: FOLDER, endpoint: proxy.address };
-    const storage = openStorage({ kind: 'gcp', block: { ...settings, endpoint: gcs.endpoint } });
-    return { name: 'gcs', block: 'google_storage', settings, prefix: FOLDER, storage, proxy };
-  }
-
-  async #newAzurite(): Promise<ProxiedDestination> {
-    const { azurite } = this.#servers;
-    const proxy = await FaultProxy.start('azure', azurite.endpoint);
-    const container = await azurite.newContainer();
-    const login = { account_name: AZURITE_ACCOUNT, account_key: AZURITE_KEY };
-    const settings = {
-      name: 'azurite',
-      container_name: container,
-      prefix: FOLDER,
-      endpoint: proxy.address,
-      ...login,
-    };
-    const storage = openStorage({ kind: 'azure', block: { ...settings, endpoint: azurite.endpoint } });
-    return { name: 'azurite', block: 'azure_storage', settings, prefix: FOLDER, storage, proxy };
-  }
+async function newAzurite(): Promise<ProxiedDestination> {
+  const azurite = await sharedAzurite();
+  const proxy = await FaultProxy.start('azure', azurite.endpoint);
+  const container = await azurite.newContainer();
+  const login = { account_name: AZURITE_ACCOUNT, account_key: AZURITE_KEY };
+  const settings = {
+    name: 'azurite',
+    container_name: container,
+    prefix: FOLDER,
+    endpoint: proxy.address,
+    ...login,
+  };
+  const storage = openStorage({ kind: 'azure', block: { ...settings, endpoint: azurite.endpoint } });
+  return { name: 'azurite', block: 'azure_storage', settings, prefix: FOLDER, storage, proxy };
 }

@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto';
 import { ListMultipartUploadsCommand } from '@aws-sdk/client-s3';
-import { adminClient, bucketSettings, makeBucket, type S3Server } from '../servers/storage/s3-server.ts';
+import { adminClient, bucketSettings, makeBucket, type S3Access } from '../servers/storage/s3-server.ts';
 import type { EmptyDestination } from './contract.ts';
 import type { DestinationOptions } from './open-storage.ts';
 import { KEY } from './operations.ts';
@@ -14,7 +14,7 @@ export function newBucket(): string {
 
 /** Returns a destination in this bucket. Its listings have only two entries per page, to exercise paging. */
 export function s3Destination(
-  server: Parameters<typeof bucketSettings>[0],
+  server: S3Access,
   bucket: string,
   extraSettings: DestinationOptions['block'] = {},
 ): DestinationOptions {
@@ -22,7 +22,7 @@ export function s3Destination(
 }
 
 export async function openBucket(
-  server: S3Server,
+  server: S3Access,
   extraSettings: DestinationOptions['block'] = {},
 ): Promise<EmptyDestination> {
   const bucket = newBucket();

@@ -2,7 +2,7 @@
 // most, and the full tests add a random sample. `npm run faults` chooses the experiments itself.
 
 import { writeFile } from 'node:fs/promises';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, expect, it } from 'vitest';
 import { type Experiment, POSSIBLE_EXPERIMENTS, type Verdict } from '../../endurance/faults/experiments.ts';
 import { runExperiment } from '../../endurance/faults/run-experiment.ts';
 import { Servers, VAULTS, vaultFor } from '../../endurance/faults/servers.ts';
@@ -43,11 +43,7 @@ function chooseExperiments(): readonly Experiment[] {
 // If vitest is killed, its workers keep running and would disturb the next run.
 process.once('disconnect', () => process.exit());
 
-let servers: Servers;
-
-beforeAll(async () => {
-  servers = await Servers.start();
-});
+const servers = new Servers();
 
 afterAll(() => servers.stop());
 

@@ -5,8 +5,6 @@ import { type ServerChart, serverChart } from './server-chart.ts';
 
 /** After a node has accepted the keys, it gets this much time to unseal before it gets them again. */
 const UNSEAL_TIMEOUT_MS = 20_000;
-/** Autopilot usually lets a new node vote after ten to twenty seconds. */
-const PROMOTION_TIMEOUT_MS = 90_000;
 
 /** OpenBao or Vault pods, installed like with the official charts. */
 export class ServerSet {
@@ -105,19 +103,14 @@ export class ServerSet {
 
   /**
    * Waits until all nodes of a new cluster can vote. In rare cases, that does not happen, and the cause is
-   * unknown. Then this prints the state of the servers, and restarts them once.
+   * unknown. So the error shows the state of the servers.
    */
   async awaitVoters(): Promise<void> {
     const canAllVote = async () => (await this.countVoters()) === this.pods.length;
     try {
-      await until('all servers to vote', canAllVote, PROMOTION_TIMEOUT_MS);
-    } catch (error) {
-      console.warn('restarting the servers:', error, await this.#describe());
-      for (const pod of this.pods) {
-        await this.#kubectl('delete', 'pod', pod);
-        await this.unseal([pod]);
-      }
-      await until('all servers to vote after a restart', canAllVote);
+      await until('all servers to vote', canAllVote);
+    } catch (cause) {
+      throw new Error(`not all servers can vote:\n${await this.#describe()}`, { cause });
     }
   }
 

@@ -7,7 +7,7 @@ import { createProgramFixture, sharedVault } from '../../support/fixtures/progra
 import { NOBODY } from '../../support/helpers/child.ts';
 import { configurationOf } from '../../support/program/destinations.ts';
 import { runProgram } from '../../support/program/program.ts';
-import { STORE_NAMES, StorageServers } from '../../support/program/storage-servers.ts';
+import { newDestination, STORE_NAMES } from '../../support/program/storage-servers.ts';
 import {
   PASSWORD,
   startOpenSsh,
@@ -42,9 +42,8 @@ async function findOverwritable(config: string): Promise<readonly string[]> {
 }
 
 it('has no note for a directory, OpenSSH, and buckets with conditional writes', async () => {
-  const stores = await stoppedAtEnd(StorageServers.start());
   const openSsh = await stoppedAtEnd(startOpenSsh());
-  const buckets = await Promise.all(STORE_NAMES.map((name) => stores.newDestination(name)));
+  const buckets = await Promise.all(STORE_NAMES.map((name) => newDestination(name)));
   const settings = { ...configurationOf(buckets), sftp_storage: sftpDestination(openSsh).block };
   const { config } = await createProgramFixture(vault.address, role, settings);
   expect(await findOverwritable(config)).toEqual([]);

@@ -18,7 +18,7 @@ import {
   PutObjectRetentionCommand,
 } from '@aws-sdk/client-s3';
 import { ContainerSASPermissions } from '@azure/storage-blob';
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { DAY_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import {
   ACCESS_PROVED,
@@ -39,23 +39,23 @@ import {
 import { type Exchange, passThrough } from '../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
 import { ROOT } from '../../support/repository/root.ts';
-import { AZURITE_ACCOUNT, AZURITE_KEY, startAzurite } from '../../support/servers/storage/azurite.ts';
+import { AZURITE_ACCOUNT, AZURITE_KEY, sharedAzurite } from '../../support/servers/storage/azurite.ts';
 import { startCeph } from '../../support/servers/storage/ceph.ts';
-import { startFakeGcs } from '../../support/servers/storage/fake-gcs.ts';
+import { sharedFakeGcs } from '../../support/servers/storage/fake-gcs.ts';
 import { startGarage } from '../../support/servers/storage/garage.ts';
 import { startMinio } from '../../support/servers/storage/minio.ts';
 import type { S3Server } from '../../support/servers/storage/s3-server.ts';
-import { startSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 
 const [cluster, minio, garage, azurite, fakeGcs] = await Promise.all([
   sharedVault(),
   startMinio(),
   startGarage({ region: 'us-east-1' }),
-  startAzurite(),
-  startFakeGcs(),
+  sharedAzurite(),
+  sharedFakeGcs(),
 ]);
 afterAll(async () => {
-  await Promise.all([minio.stop(), garage.stop(), azurite.stop(), fakeGcs.stop()]);
+  await Promise.all([minio.stop(), garage.stop()]);
 });
 
 const LOCK = { s3_object_lock: '30d' };
@@ -246,8 +246,7 @@ describe('restricted credentials', () => {
 
 describe('S3', () => {
   it('notes credentials that can bypass the lock on SeaweedFS, also if root checks for another user', async () => {
-    const seaweedfs = await startSeaweedfs();
-    onTestFinished(() => seaweedfs.stop());
+    const seaweedfs = await sharedSeaweedfs();
     const bucket = await TestBucket.create(seaweedfs, { hasLocks: true });
     // Root would ignore `spool_path` in another user's file.
     const { fixture, check } = await createProofHost(cluster, {

@@ -12,8 +12,9 @@ import { until } from '../../support/helpers/wait.ts';
 import { BootedSystemd, type ShellResult } from '../../support/servers/hosts/booted-systemd.ts';
 import { OPENBAO, serverBinary } from '../../support/servers/install/binaries.ts';
 import { bucketSettings, makeBucket } from '../../support/servers/storage/s3-server.ts';
-import { startSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
+import { newBucket } from '../../support/storage/buckets.ts';
 import { installSmallPackage } from '../packaging/small-packages.ts';
 // This import builds the program if it is out of date.
 import '../../support/program/program.ts';
@@ -176,10 +177,10 @@ async function startKms() {
 }
 
 async function startBucket() {
-  const server = await startSeaweedfs();
-  onTestFinished(() => server.stop());
-  await makeBucket(server, 'snapshots');
-  return bucketSettings(server, 'snapshots');
+  const server = await sharedSeaweedfs();
+  const bucket = newBucket();
+  await makeBucket(server, bucket);
+  return bucketSettings(server, bucket);
 }
 
 async function bootHost(network: SiteNetwork, number: number): Promise<SiteHost> {

@@ -10,7 +10,6 @@ import {
   PutObjectCommand,
   type S3Client,
 } from '@aws-sdk/client-s3';
-import { afterAll } from 'vitest';
 import type { Settings } from '../../../support/fixtures/program-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { type Exchange, passThrough, startProxy } from '../../../support/proxies/proxy.ts';
@@ -18,9 +17,8 @@ import {
   adminClient,
   bucketSettings,
   makeBucket,
-  type S3Server,
+  type S3Access,
 } from '../../../support/servers/storage/s3-server.ts';
-import { startSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
 
 const PREFIX = 'vault';
 
@@ -48,13 +46,6 @@ export interface ObjectRequest {
   readonly file: string;
 }
 
-/** Starts an S3 server for all tests in a file. */
-export async function sharedS3(): Promise<S3Server> {
-  const server = await startSeaweedfs();
-  afterAll(() => server.stop());
-  return server;
-}
-
 /** A bucket that the program reaches through a proxy. The test itself has direct access. */
 export class Bucket {
   /**
@@ -65,16 +56,16 @@ export class Bucket {
   /** A test sets this to make listings fail, in the same way as with `refuse`. */
   refuseListing: (request: ListingRequest) => S3Error | undefined = () => undefined;
   readonly #name = `vault-${randomBytes(6).toString('hex')}`;
-  readonly #server: S3Server;
+  readonly #server: S3Access;
   readonly #client: S3Client;
   #endpoint = '';
 
-  private constructor(server: S3Server) {
+  private constructor(server: S3Access) {
     this.#server = server;
     this.#client = adminClient(server);
   }
 
-  static async create(server: S3Server): Promise<Bucket> {
+  static async create(server: S3Access): Promise<Bucket> {
     const bucket = new Bucket(server);
     await makeBucket(server, bucket.#name);
     const proxy = await startProxy(server.endpoint, (exchange) => bucket.#serve(exchange));

@@ -1,6 +1,6 @@
 // Tests the recovery of deleted and replaced snapshots from a bucket with versioning, on fake-gcs-server.
 
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { objectKey } from '../../../../src/base/object-key.ts';
 import {
@@ -9,7 +9,8 @@ import {
   takeSnapshots,
 } from '../../../support/fixtures/program-fixture.ts';
 import { runProgram } from '../../../support/program/program.ts';
-import { startFakeGcs } from '../../../support/servers/storage/fake-gcs.ts';
+import { sharedFakeGcs } from '../../../support/servers/storage/fake-gcs.ts';
+import { newBucket } from '../../../support/storage/buckets.ts';
 import { put } from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 
@@ -20,10 +21,10 @@ interface ListOutput {
 const { vault, role } = await sharedVault();
 
 it('lists and restores snapshots that an attacker has deleted or replaced in Google Cloud Storage', async () => {
-  const server = await startFakeGcs();
-  onTestFinished(() => server.stop());
-  await server.createBucket('snapshots', { hasVersions: true });
-  const google_storage = { bucket: 'snapshots', endpoint: server.endpoint };
+  const server = await sharedFakeGcs();
+  const bucket = newBucket();
+  await server.createBucket(bucket, { hasVersions: true });
+  const google_storage = { bucket, endpoint: server.endpoint };
   const fixture = await createProgramFixture(vault.address, role, {
     local_storage: undefined,
     google_storage,

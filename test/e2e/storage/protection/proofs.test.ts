@@ -1,13 +1,12 @@
 // Tests what `check` and a run prove about a lock, on SeaweedFS. The slower tests that import proofs.ts cover
 // the other settings, credentials and services.
 
-import { afterAll, expect, it } from 'vitest';
+import { expect, it } from 'vitest';
 import { sharedVault } from '../../../support/fixtures/program-fixture.ts';
-import { startSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
+import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
 import { ACCESS_PROVED, createProofHost, OVERWRITE_PROVED, TestBucket } from './proofs.ts';
 
-const [cluster, seaweedfs] = await Promise.all([sharedVault(), startSeaweedfs()]);
-afterAll(() => seaweedfs.stop());
+const [cluster, seaweedfs] = await Promise.all([sharedVault(), sharedSeaweedfs()]);
 
 it('proves a lock that the service enforces, and stores a snapshot without a problem', async () => {
   const bucket = await TestBucket.create(seaweedfs, { hasLocks: true });

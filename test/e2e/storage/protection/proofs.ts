@@ -17,7 +17,7 @@ import {
   adminClient,
   bucketSettings,
   makeBucket,
-  type S3Server,
+  type S3Access,
 } from '../../../support/servers/storage/s3-server.ts';
 import type { AppRole } from '../../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -74,15 +74,15 @@ export async function createProofHost(
 export class TestBucket {
   readonly name = newBucket();
   readonly admin: S3Client;
-  readonly #server: S3Server;
+  readonly #server: S3Access;
 
-  private constructor(server: S3Server) {
+  private constructor(server: S3Access) {
     this.#server = server;
     this.admin = adminClient(server);
   }
 
   /** Creates the bucket. `hasLocks` enables Object Lock, and `defaultDays` also locks every new object. */
-  static async create(server: S3Server, { hasLocks = false, defaultDays = 0 } = {}): Promise<TestBucket> {
+  static async create(server: S3Access, { hasLocks = false, defaultDays = 0 } = {}): Promise<TestBucket> {
     const bucket = new TestBucket(server);
     onTestFinished(() => bucket.admin.destroy());
     await makeBucket(server, bucket.name, { hasLocks: hasLocks || defaultDays > 0 });

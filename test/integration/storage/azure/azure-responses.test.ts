@@ -3,19 +3,14 @@
 
 import type { IncomingHttpHeaders } from 'node:http';
 import { ContainerSASPermissions } from '@azure/storage-blob';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { objectKey } from '../../../../src/base/object-key.ts';
 import type { Storage } from '../../../../src/storage/storage.ts';
 import { AZURE_RESPONSES } from '../../../support/fixtures/responses/azure.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
-import {
-  AZURITE_ACCOUNT,
-  AZURITE_KEY,
-  type Azurite,
-  startAzurite,
-} from '../../../support/servers/storage/azurite.ts';
+import { AZURITE_ACCOUNT, AZURITE_KEY, sharedAzurite } from '../../../support/servers/storage/azurite.ts';
 import type { DestinationOptions } from '../../../support/storage/open-storage.ts';
 import { contentOf, KEY, keysOf, put, putWithAlias } from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
@@ -23,15 +18,9 @@ import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 type ResponseName = keyof typeof AZURE_RESPONSES;
 type Block = DestinationOptions['block'];
 
-let azurite: Azurite;
+const azurite = await sharedAzurite();
 let container_name: string;
 let requests: { readonly query: URLSearchParams; readonly headers: IncomingHttpHeaders }[];
-
-beforeAll(async () => {
-  azurite = await startAzurite();
-});
-
-afterAll(() => azurite.stop());
 
 beforeEach(async () => {
   container_name = await azurite.newContainer();

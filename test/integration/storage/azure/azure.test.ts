@@ -1,24 +1,13 @@
 // Runs the storage contract on the Azure emulator Azurite.
 
 import { ContainerSASPermissions } from '@azure/storage-blob';
-import { afterAll, beforeAll, expect, it } from 'vitest';
-import {
-  AZURITE_ACCOUNT,
-  AZURITE_KEY,
-  type Azurite,
-  startAzurite,
-} from '../../../support/servers/storage/azurite.ts';
+import { expect, it } from 'vitest';
+import { AZURITE_ACCOUNT, AZURITE_KEY, sharedAzurite } from '../../../support/servers/storage/azurite.ts';
 import { describeBucket } from '../../../support/storage/contract.ts';
 import { putWithAlias } from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 
-let azurite: Azurite;
-
-beforeAll(async () => {
-  azurite = await startAzurite();
-});
-
-afterAll(() => azurite.stop());
+const azurite = await sharedAzurite();
 
 describeBucket('Azure on Azurite', async () => {
   const container_name = await azurite.newContainer();

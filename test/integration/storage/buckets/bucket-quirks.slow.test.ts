@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto';
 import type { IncomingHttpHeaders } from 'node:http';
 import { buffer } from 'node:stream/consumers';
 import { ContainerSASPermissions } from '@azure/storage-blob';
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { objectKey } from '../../../../src/base/object-key.ts';
 import { HostileGcs } from '../../../support/fakes/gcs/hostile-gcs.ts';
@@ -25,7 +25,7 @@ import {
   AZURITE_ACCOUNT,
   AZURITE_KEY,
   type Azurite,
-  startAzurite,
+  sharedAzurite,
 } from '../../../support/servers/storage/azurite.ts';
 import { s3Destination } from '../../../support/storage/buckets.ts';
 import type { DestinationOptions } from '../../../support/storage/open-storage.ts';
@@ -196,9 +196,8 @@ describe('Azure', () => {
   let container_name: string;
 
   beforeAll(async () => {
-    azurite = await startAzurite();
+    azurite = await sharedAzurite();
   });
-  afterAll(() => azurite.stop());
   beforeEach(async () => {
     container_name = await azurite.newContainer();
   });

@@ -22,6 +22,7 @@ import {
   type Azurite,
   startAzurite,
 } from '../../../support/servers/storage/azurite.ts';
+import type { StartedServer } from '../../../support/servers/storage/shared-servers.ts';
 import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
 import { contentOf, KEY, keysOf, put } from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
@@ -287,7 +288,7 @@ describe('Google Cloud Storage', () => {
 describe('Azure', () => {
   const OTHER_ACCOUNT = { account_name: 'other', account_key: 'b3RoZXI=' };
   let authority: Authority;
-  let azurite: Azurite;
+  let azurite: Azurite & StartedServer;
   let container_name: string;
 
   beforeAll(async () => {

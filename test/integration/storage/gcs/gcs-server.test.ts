@@ -1,23 +1,17 @@
 // Runs the storage contract on fake-gcs-server, an independent emulator of Google Cloud Storage.
 
 import { randomBytes } from 'node:crypto';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { objectKey } from '../../../../src/base/object-key.ts';
-import { type FakeGcs, startFakeGcs } from '../../../support/servers/storage/fake-gcs.ts';
+import { sharedFakeGcs } from '../../../support/servers/storage/fake-gcs.ts';
 import { newBucket } from '../../../support/storage/buckets.ts';
 import { describeBucket } from '../../../support/storage/contract.ts';
 import type { DestinationOptions } from '../../../support/storage/open-storage.ts';
 import { contentOf, KEY, keysOf, put, putWithAlias } from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 
-let server: FakeGcs;
-
-beforeAll(async () => {
-  server = await startFakeGcs();
-});
-
-afterAll(() => server.stop());
+const server = await sharedFakeGcs();
 
 async function newDestination({ hasVersions = false } = {}): Promise<DestinationOptions> {
   const bucket = newBucket();

@@ -3,13 +3,13 @@
 
 import { generateKeyPairSync } from 'node:crypto';
 import { PutObjectLockConfigurationCommand } from '@aws-sdk/client-s3';
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startProxiedGoogle } from '../../../support/fakes/gcs/proxied-google.ts';
 import { commandsWith } from '../../../support/helpers/child.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { commandsOf } from '../../../support/repository/workflows.ts';
-import { AZURITE_ACCOUNT, AZURITE_KEY, startAzurite } from '../../../support/servers/storage/azurite.ts';
+import { AZURITE_ACCOUNT, AZURITE_KEY, sharedAzurite } from '../../../support/servers/storage/azurite.ts';
 import { startGarage } from '../../../support/servers/storage/garage.ts';
 import { startMinio } from '../../../support/servers/storage/minio.ts';
 import type { S3Server } from '../../../support/servers/storage/s3-server.ts';
@@ -168,8 +168,7 @@ describe('on Garage', () => {
 });
 
 it('passes on Azurite, touches nothing else, and leaves no uncommitted blocks', async () => {
-  const azurite = await startAzurite();
-  onTestFinished(() => azurite.stop());
+  const azurite = await sharedAzurite();
   const name = await azurite.newContainer();
   const container = azurite.service.getContainerClient(name);
   for (const key of OTHER_KEYS) await container.uploadBlockBlob(key, key, key.length);

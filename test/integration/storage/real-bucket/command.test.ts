@@ -1,7 +1,7 @@
 // Tests `npm run test:bucket`: one whole run against SeaweedFS, its arguments, and its cleanup.
 
-import { expect, it, onTestFinished } from 'vitest';
-import { startSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
+import { expect, it } from 'vitest';
+import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
 import {
   createUsedBucket,
   expectPassed,
@@ -17,8 +17,7 @@ const AWS_ENV = { AWS_ACCESS_KEY_ID: 'id', AWS_SECRET_ACCESS_KEY: 'secret', AWS_
 const NOT_SET = 'not set, see CONTRIBUTING.md#test-a-real-bucket';
 
 it('runs the contract in a new prefix of a bucket, touches nothing else, and leaves nothing', async () => {
-  const server = await startSeaweedfs();
-  onTestFinished(() => server.stop());
+  const server = await sharedSeaweedfs();
   const bucket = await createUsedBucket(server);
   const proxy = await startRecorder(server.endpoint, namesBelow(bucket.name));
 

@@ -16,7 +16,7 @@ import { dyingWithParent } from '../../../support/helpers/child.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { ROOT } from '../../../support/repository/root.ts';
-import { adminClient, makeBucket, type S3Server } from '../../../support/servers/storage/s3-server.ts';
+import { adminClient, makeBucket, type S3Access } from '../../../support/servers/storage/s3-server.ts';
 import { newBucket } from '../../../support/storage/buckets.ts';
 import { KEY } from '../../../support/storage/operations.ts';
 
@@ -119,7 +119,7 @@ export function namesBelow(bucketPath: string) {
 }
 
 /** Creates a bucket that already has objects and a partial upload. */
-export async function createUsedBucket(server: S3Server, { hasVersions = false, hasLocks = false } = {}) {
+export async function createUsedBucket(server: S3Access, { hasVersions = false, hasLocks = false } = {}) {
   const Bucket = newBucket();
   await makeBucket(server, Bucket, { hasLocks });
   const admin = adminClient(server);

@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto';
 import { chown, cp, mkdtemp, readdir, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, describe, expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { objectKey } from '../../../../src/base/object-key.ts';
 import { startArchiveTier } from '../../../support/fakes/s3/archive-tier.ts';
@@ -16,7 +16,7 @@ import { sha256Hex } from '../../../support/helpers/sha256.ts';
 import { RESTIC, RUSTIC, serverBinary } from '../../../support/servers/install/binaries.ts';
 import { makeRepository } from '../../../support/servers/storage/restic.ts';
 import { makeSplitRepository } from '../../../support/servers/storage/rustic.ts';
-import { startSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
+import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
 import { describeStorage } from '../../../support/storage/contract.ts';
 import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
 import { contentOf, KEY, keysOf, put } from '../../../support/storage/operations.ts';
@@ -25,9 +25,8 @@ import { describeFaults, MANIFEST, openRepository, resticAt } from './restic.ts'
 const [rustic, restic, server] = await Promise.all([
   serverBinary(RUSTIC),
   serverBinary(RESTIC),
-  startSeaweedfs(),
+  sharedSeaweedfs(),
 ]);
-afterAll(() => server.stop());
 
 const OTHER_KEY = objectKey('snapshots/other.snap');
 const CATALOG = objectKey('snapshots/manifests/catalog-0000000001.json');

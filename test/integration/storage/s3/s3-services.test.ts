@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { PutObjectCommand } from '@aws-sdk/client-s3';
-import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { objectKey } from '../../../../src/base/object-key.ts';
 import { equalPartsFor } from '../../../../src/storage/parts.ts';
@@ -24,8 +24,8 @@ import { responsesTo } from '../../../support/fixtures/responses/s3.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { sha256Hex } from '../../../support/helpers/sha256.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
-import { adminClient, makeBucket, type S3Server } from '../../../support/servers/storage/s3-server.ts';
-import { startSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
+import { adminClient, makeBucket } from '../../../support/servers/storage/s3-server.ts';
+import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
 import { newBucket, s3Destination } from '../../../support/storage/buckets.ts';
 import { type DestinationOptions, depsOf, openStorage } from '../../../support/storage/open-storage.ts';
 import {
@@ -48,13 +48,7 @@ const USES_MD5 = 'the service rejects CRC32 checksums, using MD5 instead';
 const NO_CONDITIONS = 'the service rejects If-None-Match, so it cannot refuse to overwrite a file';
 const REJECTS_CRC32 = responsesTo('checksum', 'checksum of a part');
 
-let server: S3Server;
-
-beforeAll(async () => {
-  server = await startSeaweedfs();
-});
-
-afterAll(() => server.stop());
+const server = await sharedSeaweedfs();
 
 /** Opens a new bucket behind a proxy with these rules. */
 async function openService(

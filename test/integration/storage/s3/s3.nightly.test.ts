@@ -6,20 +6,24 @@ import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { startCeph } from '../../../support/servers/storage/ceph.ts';
 import { startGarage } from '../../../support/servers/storage/garage.ts';
 import { startMinio } from '../../../support/servers/storage/minio.ts';
-import { adminClient, makeBucket, type S3Server } from '../../../support/servers/storage/s3-server.ts';
-import { startSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
+import { adminClient, makeBucket, type S3Access } from '../../../support/servers/storage/s3-server.ts';
+import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
+import type { StartedServer } from '../../../support/servers/storage/shared-servers.ts';
 import { newBucket, openBucket, s3Destination } from '../../../support/storage/buckets.ts';
 import { describeBucket } from '../../../support/storage/contract.ts';
 import { openStorage } from '../../../support/storage/open-storage.ts';
 import { PREFIX } from '../../../support/storage/operations.ts';
 
+/** Unlike the other servers, SeaweedFS is shared, so it keeps running until the end of the run. */
+const useSeaweedfs = async () => ({ ...(await sharedSeaweedfs()), stop: async () => {} });
+
 describe.each([
   { name: 'MinIO', start: startMinio, canOverwrite: false },
-  { name: 'SeaweedFS', start: startSeaweedfs, canOverwrite: false },
+  { name: 'SeaweedFS', start: useSeaweedfs, canOverwrite: false },
   { name: 'Garage', start: startGarage, canOverwrite: true },
   { name: 'Ceph', start: startCeph, canOverwrite: true },
 ])('on $name', ({ name, start, canOverwrite }) => {
-  let server: S3Server;
+  let server: S3Access & StartedServer;
 
   beforeAll(async () => {
     server = await start();
@@ -38,7 +42,7 @@ describe.each([
 // MinIO is left out, because it only lists partial uploads by their full keys and removes them after a day.
 it.each([
   // SeaweedFS only lists the first page of partial uploads.
-  { name: 'SeaweedFS', start: startSeaweedfs, pageSize: 9 },
+  { name: 'SeaweedFS', start: useSeaweedfs, pageSize: 9 },
   { name: 'Garage', start: startGarage, pageSize: 2 },
   { name: 'Ceph', start: startCeph, pageSize: 2 },
 ])('removes only the uploads of killed processes, after a day, on $name', async ({ start, pageSize }) => {

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { Agent } from 'node:https';
@@ -12,6 +13,7 @@ import {
 import type { ServerTls } from '../../helpers/certificates.ts';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts, isListening } from '../../helpers/ports.ts';
+import { type StartedServer, sharedEndpoint } from './shared-servers.ts';
 
 /** The public account of the emulator. Its key is in the documentation of Azurite. */
 export const AZURITE_ACCOUNT = 'devstoreaccount1';
@@ -21,12 +23,10 @@ export const AZURITE_KEY =
 export interface Azurite {
   /** The URL of the blob service. */
   readonly endpoint: string;
-  readonly pid: number;
   /** A client that gives a test direct access to the server, without our driver. */
   readonly service: BlobServiceClient;
   /** Creates a container and resolves with its name. */
   newContainer(): Promise<string>;
-  stop(): Promise<void>;
 }
 
 export interface AzuriteOptions {
@@ -34,8 +34,13 @@ export interface AzuriteOptions {
   readonly tls?: ServerTls;
 }
 
+/** Returns the Azurite that all tests of the run share. Create a container for each test there. */
+export async function sharedAzurite(): Promise<Azurite> {
+  return connect(await sharedEndpoint('azurite'));
+}
+
 /** Starts the emulator of Azure Blob Storage on loopback. */
-export async function startAzurite({ tls }: AzuriteOptions = {}): Promise<Azurite> {
+export async function startAzurite({ tls }: AzuriteOptions = {}): Promise<Azurite & StartedServer> {
   const [port = 0] = await freePorts('127.0.0.1', 1);
   const dir = await mkdtemp(join(tmpdir(), 'azurite-'));
   const main = join(
@@ -49,6 +54,14 @@ export async function startAzurite({ tls }: AzuriteOptions = {}): Promise<Azurit
   const child = await ServerChild.start(process.execPath, [main, ...quiet, ...listen, ...secure], log);
   await child.untilReady('Azurite to listen', () => isListening(port));
   const endpoint = `${tls === undefined ? 'http' : 'https'}://127.0.0.1:${port}/${AZURITE_ACCOUNT}`;
+  const stop = async () => {
+    await child.kill();
+    await rm(dir, { recursive: true });
+  };
+  return { ...connect(endpoint, tls), stop };
+}
+
+function connect(endpoint: string, tls?: ServerTls): Azurite {
   const options: StoragePipelineOptions & { readonly agent?: Agent } =
     tls === undefined ? {} : { agent: new Agent({ ca: readFileSync(tls.caFile) }) };
   const service = new BlobServiceClient(
@@ -56,19 +69,13 @@ export async function startAzurite({ tls }: AzuriteOptions = {}): Promise<Azurit
     new StorageSharedKeyCredential(AZURITE_ACCOUNT, AZURITE_KEY),
     options,
   );
-  let containerCount = 0;
   return {
     endpoint,
-    pid: child.pid,
     service,
     newContainer: async () => {
-      const name = `container-${++containerCount}`;
+      const name = `container-${randomBytes(8).toString('hex')}`;
       await service.createContainer(name);
       return name;
-    },
-    stop: async () => {
-      await child.kill();
-      await rm(dir, { recursive: true });
     },
   };
 }

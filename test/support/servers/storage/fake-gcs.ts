@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
 import { FAKE_GCS, serverBinary } from '../install/binaries.ts';
+import { type StartedServer, sharedEndpoint } from './shared-servers.ts';
 
 interface BucketOptions {
   readonly hasVersions?: boolean;
@@ -13,10 +14,15 @@ interface BucketOptions {
 export interface FakeGcs {
   readonly endpoint: string;
   createBucket(name: string, options?: BucketOptions): Promise<void>;
-  stop(): Promise<void>;
 }
 
-export async function startFakeGcs(): Promise<FakeGcs> {
+/** Returns the fake-gcs-server that all tests of the run share. Create a bucket for each test there. */
+export async function sharedFakeGcs(): Promise<FakeGcs> {
+  const endpoint = await sharedEndpoint('fake-gcs');
+  return { endpoint, createBucket: (name, options = {}) => createBucket(endpoint, name, options) };
+}
+
+export async function startFakeGcs(): Promise<StartedServer> {
   const binary = await serverBinary(FAKE_GCS);
   const [port = 0] = await freePorts('127.0.0.1', 1);
   const dir = await mkdtemp(join(tmpdir(), 'fake-gcs-'));
@@ -42,7 +48,7 @@ export async function startFakeGcs(): Promise<FakeGcs> {
     'fake-gcs-server to respond',
     async () => (await fetch(`${endpoint}/_internal/healthcheck`)).ok,
   );
-  return { endpoint, stop, createBucket: (name, options = {}) => createBucket(endpoint, name, options) };
+  return { endpoint, stop };
 }
 
 async function createBucket(

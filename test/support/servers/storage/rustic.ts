@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import { PutObjectCommand } from '@aws-sdk/client-s3';
 import { RUSTIC, serverBinary } from '../install/binaries.ts';
 import { makeRepository, REPOSITORY_PASSWORD } from './restic.ts';
-import { adminClient, makeBucket, type S3Server } from './s3-server.ts';
+import { adminClient, makeBucket, type S3Access } from './s3-server.ts';
 
 /** A rustic repository with its cold part in a bucket, and its hot part in a directory. */
 export interface SplitRepository {
@@ -18,7 +18,7 @@ export interface SplitRepository {
   rustic(...args: readonly string[]): Promise<string>;
 }
 
-export async function makeSplitRepository(server: S3Server, directory: string): Promise<SplitRepository> {
+export async function makeSplitRepository(server: S3Access, directory: string): Promise<SplitRepository> {
   const binary = await serverBinary(RUSTIC);
   const bucket = `cold-${randomBytes(6).toString('hex')}`;
   const hot = join(directory, 'hot');
@@ -54,7 +54,7 @@ export async function makeSplitRepository(server: S3Server, directory: string): 
  * Uploads our prepared empty repository, because `rustic init` would create a key that takes much longer to
  * open.
  */
-async function uploadEmptyRepository(server: S3Server, bucket: string, source: string): Promise<void> {
+async function uploadEmptyRepository(server: S3Access, bucket: string, source: string): Promise<void> {
   await Promise.all([makeBucket(server, bucket), makeRepository(source)]);
   const keys = await readdir(join(source, 'keys'));
   const admin = adminClient(server);

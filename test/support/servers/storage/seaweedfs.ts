@@ -1,103 +1,114 @@
-import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
+import { sendRequest } from '../../helpers/send-request.ts';
 import { SEAWEEDFS, serverBinary } from '../install/binaries.ts';
-import { type S3Server, untilServing } from './s3-server.ts';
+import { type S3Access, untilServing } from './s3-server.ts';
+import { type StartedServer, sharedEndpoint } from './shared-servers.ts';
+
+const ACCOUNT = { accessKeyId: 'test-access-key', secretAccessKey: 'test-secret-key-of-seaweedfs' };
+
+/** Each bucket needs a volume of its own, and all tests of a run create their buckets on the same server. */
+const MAX_VOLUMES = 100_000;
+
+interface SeaweedfsOptions {
+  /** If this is false, the server also accepts requests from a program whose clock the test has advanced. */
+  readonly checksSignatures?: boolean;
+}
+
+/** Returns the SeaweedFS that all tests of the run share. Create a bucket for each test there. */
+export async function sharedSeaweedfs({ checksSignatures = true }: SeaweedfsOptions = {}): Promise<S3Access> {
+  const endpoint = await sharedEndpoint(checksSignatures ? 'seaweedfs' : 'seaweedfs-without-signatures');
+  return { endpoint, ...ACCOUNT };
+}
 
 /**
- * Starts SeaweedFS. That takes a few seconds, so use one server for all tests of a file. If
- * `checksSignatures` is false, it also accepts requests from a program whose clock the test has advanced.
+ * Starts the master, the volume server, the filer and the S3 gateway, each in its own process. In a
+ * single `weed server`, they would talk through sockets in /tmp, whatever `TMPDIR` says, and would hang if
+ * another user had left a socket with the same name.
  */
-export async function startSeaweedfs({ checksSignatures = true } = {}): Promise<S3Server> {
-  try {
-    return await startOnce(checksSignatures);
-  } catch (error) {
-    // If one of its services cannot start, SeaweedFS runs but never opens its S3 port. So any failure gets a
-    // second attempt, with new ports and a new directory. The first directory stays, because it has the log.
-    console.warn('starting SeaweedFS again:', error);
-    return await startOnce(checksSignatures);
-  }
-}
-
-async function startOnce(checksSignatures: boolean): Promise<S3Server> {
-  const dir = await mkdtemp(join(tmpdir(), 'seaweedfs-'));
-  const data = join(dir, 'data');
-  await mkdir(data);
-  const account = { accessKeyId: 'test-access-key', secretAccessKey: 'test-secret-key-of-seaweedfs' };
-  const credentials = [{ accessKey: account.accessKeyId, secretKey: account.secretAccessKey }];
-  const config = join(dir, 's3.json');
-  await writeFile(
-    config,
-    JSON.stringify({
-      identities: [{ name: 'admin', credentials, actions: ['Admin', 'Read', 'Write', 'List'] }],
-    }),
-  );
-  const services = [
-    'master.port',
-    'master.port.grpc',
-    'volume.port',
-    'volume.port.grpc',
-    'filer.port',
-    'filer.port.grpc',
-    's3.port',
-    's3.port.grpc',
-  ] as const;
-  const ports = await freePortsWithoutSockets(services.length);
-  const port = ports[services.indexOf('s3.port')];
-  const listen = [
-    '-ip=127.0.0.1',
-    '-ip.bind=127.0.0.1',
-    ...services.map((name, index) => `-${name}=${ports[index]}`),
-  ];
-  const sockets = [
-    `-filer.localSocket=${join(dir, 'filer.sock')}`,
-    `-s3.localSocket=${join(dir, 's3.sock')}`,
-  ];
-  // Disable telemetry and two services with fixed ports.
-  const off = ['-master.telemetry=false', '-s3.port.iceberg=0', '-s3.port.lance=0'];
-  // Each bucket needs its own volumes, and the default allows only seven.
-  const volumes = ['-master.volumeSizeLimitMB=1024', '-volume.max=1000'];
-  const args = [
-    'server',
-    `-dir=${data}`,
-    '-filer',
-    '-s3',
-    ...(checksSignatures ? [`-s3.config=${config}`] : []),
-    ...volumes,
-    ...listen,
-    ...sockets,
-    ...off,
-  ];
-  const logFile = join(dir, 'seaweedfs.log');
-  const env = { PATH: process.env.PATH, HOME: dir, WEED_MASTER_VOLUME_GROWTH_COPY_1: '1' };
-  const child = await ServerChild.start(await serverBinary(SEAWEEDFS), args, logFile, env);
-  const endpoint = `http://127.0.0.1:${port}`;
-  await untilServing(child, `${endpoint}/healthz`);
-  return {
-    endpoint,
-    ...account,
-    child,
-    stop: async () => {
-      await child.kill();
-      for (const path of [dir, ...ports.flatMap(socketsOf)]) await rm(path, { recursive: true, force: true });
-    },
+export async function startSeaweedfs({
+  checksSignatures = true,
+}: SeaweedfsOptions = {}): Promise<StartedServer> {
+  const binary = await serverBinary(SEAWEEDFS);
+  const directory = await mkdtemp(join(tmpdir(), 'seaweedfs-'));
+  const env = {
+    PATH: process.env.PATH,
+    HOME: directory,
+    TMPDIR: directory,
+    WEED_MASTER_VOLUME_GROWTH_COPY_1: '1',
   };
-}
+  const children: ServerChild[] = [];
+  const startService = async (name: string, flags: readonly string[]) => {
+    const [port, grpcPort] = await freePorts('127.0.0.1', 2);
+    const listen = ['-ip=127.0.0.1', '-ip.bind=127.0.0.1', `-port=${port}`, `-port.grpc=${grpcPort}`];
+    const child = await ServerChild.start(binary, [name, ...listen, ...flags], join(directory, 'log'), env);
+    children.push(child);
+    return { child, url: `http://127.0.0.1:${port}`, address: `127.0.0.1:${port}.${grpcPort}` };
+  };
+  const stop = async () => {
+    for (const child of children) await child.kill();
+    await rm(directory, { recursive: true });
+  };
 
-/** Returns the sockets that SeaweedFS might create for a port. They are always in /tmp, and survive a kill. */
-function socketsOf(port: number): readonly string[] {
-  return ['master', 'volume', 'filer', 's3'].map((service) => `/tmp/seaweedfs-${service}-grpc-${port}.sock`);
-}
+  try {
+    // Each service only starts when those that it needs are ready, because it would otherwise retry slowly.
+    const master = await startService('master', masterFlags(directory));
+    const askMaster = (path: string) => sendRequest({ method: 'GET', url: `${master.url}/${path}` });
+    const isLeader = async () => (await askMaster('cluster/status')).json.IsLeader === true;
+    await master.child.until('the master of SeaweedFS', isLeader);
 
-/** Returns free ports that have no leftover socket. SeaweedFS hangs if another user has left one. */
-async function freePortsWithoutSockets(count: number): Promise<readonly number[]> {
-  const ports: number[] = [];
-  while (ports.length < count) {
-    const candidates = await freePorts('127.0.0.1', count - ports.length);
-    ports.push(...candidates.filter((port) => !socketsOf(port).some((path) => existsSync(path))));
+    const volume = await startService('volume', await volumeFlags(directory, master.address));
+    const filer = await startService('filer', filerFlags(directory, master.address));
+    const canStore = async () => (await askMaster('dir/assign')).status === 200;
+    await volume.child.until('the volume server of SeaweedFS', canStore);
+    await untilServing(filer.child, `${filer.url}/healthz`);
+
+    const account = checksSignatures ? [`-config=${await writeAccount(directory)}`] : [];
+    const gateway = await startService('s3', [...gatewayFlags(directory, filer.address), ...account]);
+    await untilServing(gateway.child, `${gateway.url}/healthz`);
+    return { endpoint: gateway.url, stop };
+  } catch (error) {
+    await stop();
+    throw error;
   }
-  return ports;
+}
+
+function masterFlags(directory: string): readonly string[] {
+  return [`-mdir=${join(directory, 'master')}`, '-peers=none', '-volumeSizeLimitMB=1024', '-telemetry=false'];
+}
+
+async function volumeFlags(directory: string, master: string): Promise<readonly string[]> {
+  const volumes = join(directory, 'volumes');
+  await mkdir(volumes);
+  return [`-master=${master}`, `-dir=${volumes}`, `-max=${MAX_VOLUMES}`];
+}
+
+function filerFlags(directory: string, master: string): readonly string[] {
+  return [
+    `-master=${master}`,
+    `-defaultStoreDir=${directory}`,
+    `-localSocket=${join(directory, 'filer.sock')}`,
+  ];
+}
+
+function gatewayFlags(directory: string, filer: string): readonly string[] {
+  // The last two flags disable services that would listen on fixed ports.
+  return [
+    `-filer=${filer}`,
+    `-localSocket=${join(directory, 's3.sock')}`,
+    '-port.iceberg=0',
+    '-port.lance=0',
+  ];
+}
+
+/** Writes the file that defines the only account, and returns its path. */
+async function writeAccount(directory: string): Promise<string> {
+  const file = join(directory, 's3.json');
+  const credentials = [{ accessKey: ACCOUNT.accessKeyId, secretKey: ACCOUNT.secretAccessKey }];
+  const admin = { name: 'admin', credentials, actions: ['Admin', 'Read', 'Write', 'List'] };
+  await writeFile(file, JSON.stringify({ identities: [admin] }));
+  return file;
 }

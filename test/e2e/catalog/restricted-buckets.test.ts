@@ -3,6 +3,7 @@
 // expected there, and which ones retention must keep.
 
 import { describe, expect, it } from 'vitest';
+import { MINUTE_MS } from '../../../src/base/units.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
@@ -86,10 +87,13 @@ describe('a node without state that is not allowed to read the catalog', () => {
   it('stores no catalog, deletes only its own snapshots, and names the permission', async () => {
     const engine = await createEngine(vault);
     const { bucket, settings, host } = await createFixture(1);
+    // The catalog must be older than the new node's snapshots. It might protect one from the same second.
+    bucket.timeAgoMs = MINUTE_MS;
     const beforeDeletion = await host.takeSnapshot();
     await engine.deleteSecrets();
     const afterDeletion = await host.takeSnapshot();
     const catalogs = await bucket.catalogs();
+    bucket.timeAgoMs = 0;
 
     bucket.refuse = (request) => (isRead(request) && isCatalog(request.file) ? 'AccessDenied' : undefined);
     const newNode = await ProgramHost.create(vault, settings, 'new-node');
@@ -173,10 +177,13 @@ describe('a move to another bucket', () => {
     const target = await Bucket.create(s3);
     await host.takeSnapshot();
 
+    // The second copy must change the modification times, even if it follows within a second.
+    target.timeAgoMs = MINUTE_MS;
     await bucket.copyTo(target);
     await host.takeScheduledSnapshots(2);
     await host.configure(target.settings());
     await host.takeSnapshot();
+    target.timeAgoMs = 0;
     await bucket.copyTo(target);
     await host.takeSnapshot();
 

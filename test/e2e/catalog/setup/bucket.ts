@@ -1,7 +1,8 @@
 // Provides S3 buckets on a real server (SeaweedFS). The program reaches each bucket through a proxy, so that
-// a test can make chosen requests fail.
+// a test can make chosen requests fail, and control the modification times of objects.
 
 import { randomBytes } from 'node:crypto';
+import { text } from 'node:stream/consumers';
 import {
   CopyObjectCommand,
   DeleteObjectCommand,
@@ -12,7 +13,7 @@ import {
 } from '@aws-sdk/client-s3';
 import type { Settings } from '../../../support/fixtures/program-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
-import { type Exchange, passThrough, startProxy } from '../../../support/proxies/proxy.ts';
+import { type Exchange, startProxy } from '../../../support/proxies/proxy.ts';
 import {
   adminClient,
   bucketSettings,
@@ -55,6 +56,13 @@ export class Bucket {
   refuse: (request: ObjectRequest) => S3Error | undefined | Promise<S3Error | undefined> = () => undefined;
   /** A test sets this to make listings fail, in the same way as with `refuse`. */
   refuseListing: (request: ListingRequest) => S3Error | undefined = () => undefined;
+  /**
+   * Objects that are stored from now on seem to be this much older. S3 reports times in whole seconds, so a
+   * test that depends on the order of two objects sets this while it stores the first one.
+   */
+  timeAgoMs = 0;
+  /** The value that `timeAgoMs` had when each file was stored. */
+  readonly #timeAgoByFile = new Map<string, number>();
   readonly #name = `vault-${randomBytes(6).toString('hex')}`;
   readonly #server: S3Access;
   readonly #client: S3Client;
@@ -111,6 +119,7 @@ export class Bucket {
     await this.#client.send(
       new PutObjectCommand({ ...object, Body: change(await Body!.transformToByteArray()) }),
     );
+    this.#timeAgoByFile.set(file, this.timeAgoMs);
   }
 
   async deleteCatalogs(): Promise<void> {
@@ -124,18 +133,49 @@ export class Bucket {
       const key = `${PREFIX}/${file}`;
       const copy = { Bucket: target.#name, Key: key, CopySource: `${this.#name}/${key}` };
       await this.#client.send(new CopyObjectCommand(copy));
+      target.#timeAgoByFile.set(file, target.timeAgoMs);
     }
   }
 
   async #serve(exchange: Exchange): Promise<void> {
     const error = await this.#chooseError(exchange);
     if (error === undefined) {
-      await passThrough(exchange);
+      await this.#forward(exchange);
       return;
     }
 
     const body = `<Error><Code>${error}</Code><Message>${error}</Message></Error>`;
     await exchange.respond(ERROR_STATUSES[error], { 'content-type': 'application/xml' }, body);
+  }
+
+  /** Forwards a request, and applies `timeAgoMs` to the modification times in the response. */
+  async #forward(exchange: Exchange): Promise<void> {
+    const request = this.#parseObjectRequest(exchange);
+    if (request?.action === 'put') this.#timeAgoByFile.set(request.file, this.timeAgoMs);
+
+    const response = await exchange.forward();
+    const lastModified = response.headers['last-modified'];
+    if (request && lastModified) {
+      const time = this.#backdate(request.file, lastModified);
+      await exchange.relay(response, response, { 'last-modified': time.toUTCString() });
+    } else if (parseListingRequest(exchange)?.of === 'objects') {
+      const listing = Buffer.from(this.#backdateListing(await text(response)));
+      await exchange.relay(response, [listing], { 'content-length': String(listing.length) });
+    } else {
+      await exchange.relay(response);
+    }
+  }
+
+  #backdateListing(xml: string): string {
+    return xml.replace(/<Contents>.*?<\/Contents>/gs, (entry) => {
+      const [, key = ''] = /<Key>([^<]+)/.exec(entry) ?? [];
+      const file = decodeURIComponent(key).slice(PREFIX.length + 1);
+      return entry.replace(/(?<=<LastModified>)[^<]+/, (time) => this.#backdate(file, time).toISOString());
+    });
+  }
+
+  #backdate(file: string, storedAt: string): Date {
+    return new Date(Date.parse(storedAt) - (this.#timeAgoByFile.get(file) ?? 0));
   }
 
   /** Returns the error that the test wants for this request, or undefined to forward it. */

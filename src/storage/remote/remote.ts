@@ -82,7 +82,9 @@ export async function openRemote(socketPath: string, settings: object, close: ()
       const decoder = new TextDecoder();
       let partialLine = '';
       for await (const chunk of await call('list', { key }, '', signal)) {
-        const lines = (partialLine + decoder.decode(chunk, { stream: true })).split('\n');
+        // Split only the new text, because searching a long line again for each chunk would take seconds.
+        const lines = decoder.decode(chunk, { stream: true }).split('\n');
+        lines[0] = partialLine + lines[0];
         partialLine = lines.pop() ?? '';
         if (partialLine.length > MAX_RESPONSE_BYTES) throw invalidHelperResponseError('is too large');
         const objects = lines.flatMap((line) =>

@@ -4,6 +4,7 @@
 import { mkdir, readFile, stat, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { DAY_MS } from '../../../src/base/units.ts';
 import { expectCompleteSnapshots, sharedVault, snapshotsIn } from '../../support/fixtures/program-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { startProgram } from '../../support/program/program.ts';
@@ -55,7 +56,9 @@ function nameSecondsAgo(secondsAgo: number): string {
 describe('a daemon that replaces the Lucretius agent', () => {
   it("takes a snapshot immediately and applies retention to the agent's snapshots", async () => {
     const [old, older, oldest] = [nameSecondsAgo(60), nameSecondsAgo(3660), nameSecondsAgo(7260)];
-    const { destination, config, env } = await createLucretiusHost([old, older, oldest]);
+    // With an hourly schedule, a second snapshot could become due during the test.
+    const frequency = `${(365 * DAY_MS) / 1000}s`;
+    const { destination, config, env } = await createLucretiusHost([old, older, oldest], { frequency });
     // Copied files have a new modification time, so retention must use the time in the name.
     await utimes(join(destination, oldest), new Date(), new Date());
     const daemon = startProgram([config], env);

@@ -506,7 +506,7 @@ it('names the clusters with an invalid interval and the interval in use', async 
   });
 
   startDaemonCommand(fixture);
-  for (const name of ['one', 'two']) await until(name, async () => (await fixture.stored(name)).length === 1);
+  for (const name of ['one', 'two']) await until(name, async () => (await fixture.stored(name)).length > 0);
   for (const command of ['status', 'check']) {
     const { code, problems } = await runJson(fixture, command);
     const reloadHint = command === 'status' ? '. To apply the change, send SIGHUP to the daemon' : '';

@@ -203,7 +203,7 @@ describe('listSnapshots', () => {
       [nameOf(2), 'verified'],
       [nameOf(1), 'verified'],
     ]);
-    await utimes(file, mtime, new Date());
+    await utimes(file, mtime, new Date(mtime.getTime() + 1_000));
     expect((await statesIn(folder)).map(([, state]) => state)).toEqual(['verified', 'suspicious']);
     await rm(pathOf(nameOf(1)));
     await statesIn(folder);

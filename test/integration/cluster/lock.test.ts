@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { lock } from '../../../src/cluster/lock.ts';
 import { SnapshotError } from '../../../src/errors.ts';
-import { useFakeTimeouts } from '../../support/helpers/fake-timeouts.ts';
+import { useFakeTimeouts } from '../../support/fakes/fake-timeouts.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 
 it.each([

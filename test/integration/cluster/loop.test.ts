@@ -4,7 +4,7 @@
 
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { NEVER_ABORTED, unlessAborted } from '../../../src/base/async/timeout.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { withDueTimes } from '../../../src/cluster/due.ts';
@@ -22,6 +22,7 @@ import { SnapshotError } from '../../../src/errors.ts';
 import { findProblems } from '../../../src/monitoring/problems/problems.ts';
 import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { useFakeTimeouts } from '../../support/fakes/fake-timeouts.ts';
 import { LEADER, STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
 import { buildArchive } from '../../support/fixtures/archive.ts';
@@ -418,7 +419,9 @@ describe('a reload', () => {
   it('cancels a slow listing that uses the old credentials, even one from an earlier check', async () => {
     const { clock, aws, fixture } = await createHourlyCluster();
     aws.inject({ step: 'list', error: 'hang' });
-    const { loop, stop } = startLoop(fixture, []);
+    // The checks do not wait for the listing at all.
+    const impatient = { ...fixture, cluster: { ...fixture.cluster, waitTimeoutMs: 0 } };
+    const { loop, stop } = startLoop(impatient, []);
     await clock.advance(3 * MINUTE_MS);
     const listing = fixture.cluster.listings.get('aws');
     const store = readOnlyStore(fixture);
@@ -664,9 +667,11 @@ describe('a job', () => {
     const stop = new AbortController();
     const store = readOnlyStore(fixture);
     const loop = new Loop({ cluster: fixture.cluster, store, jobs: [job] });
+    useFakeTimeouts();
     const ended = loop.run({ stop: stop.signal, abort: NEVER_ABORTED });
     await clock.untilAsleep();
     stop.abort();
+    await vi.advanceTimersByTimeAsync(fixture.cluster.waitTimeoutMs);
     await ended;
     expect(loop.state.jobs).toEqual({});
   });

@@ -47,7 +47,7 @@ it('frees the memory of clusters that were removed from the configuration', asyn
     await collectGarbage();
     return openedClusters.get('removed')?.deref() === undefined;
   };
-  const result = await until('the memory to be freed', isFreed, 30_000).catch(() => 'still in memory');
+  const result = await until('the memory to be freed', isFreed).catch(() => 'still in memory');
   stop.abort();
   await ended;
   expect(result).toBe(true);

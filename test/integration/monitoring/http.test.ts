@@ -17,6 +17,7 @@ import type { ClusterState } from '../../../src/cluster/state/cluster-state.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../../src/monitoring/http/control-client.ts';
 import { type ControlCommand, HttpService } from '../../../src/monitoring/http/http-service.ts';
+import { useFakeTimeouts } from '../../support/fakes/fake-timeouts.ts';
 import { RecordingLog } from '../../support/fakes/recording-log.ts';
 import { ago, exampleState, NOW } from '../../support/fixtures/example-states.ts';
 import { Authority } from '../../support/helpers/certificates.ts';
@@ -217,8 +218,7 @@ describe('the "listen" address', () => {
     const { http, log, loopbackSettings, port, socketPath } = await createService();
     const otherServer = createServer().listen(port, '127.0.0.1');
     await once(otherServer, 'listening');
-    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
-    onTestFinished(() => void vi.useRealTimers());
+    useFakeTimeouts();
 
     await http.serve(loopbackSettings);
     expect(log.lines.map(({ level, fields }) => [level, fields.error])).toEqual([
@@ -228,7 +228,7 @@ describe('the "listen" address', () => {
 
     await new Promise((resolve) => otherServer.close(resolve));
     vi.advanceTimersByTime(10_000);
-    await vi.waitFor(() => expect(log.events()).toContain('info listening'));
+    await until('the next attempt', async () => log.events().includes('info listening'));
     expect((await fetchPath({ port })).status).toBe(200);
   });
 

@@ -7,6 +7,7 @@ import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { Secret } from '../../../src/base/secret.ts';
 import * as api from '../../../src/vault/api.ts';
 import { type Command, connect } from '../../../src/vault/http/server.ts';
+import { useFakeTimeouts } from '../../support/fakes/fake-timeouts.ts';
 import {
   type FakeServer,
   type Script,
@@ -21,6 +22,7 @@ import {
   SEAL_STATUS,
 } from '../../support/fixtures/vault-client-fixture.ts';
 import { serve } from '../../support/helpers/serve.ts';
+import { until } from '../../support/helpers/wait.ts';
 
 const TOKEN = 'hvs.averysecrettoken0123456789';
 const CALL = { path: 'sys/x', token: new Secret(TOKEN) };
@@ -130,17 +132,22 @@ describe('call', () => {
   it('times out even if data keeps arriving, and stops when the signal aborts', async () => {
     const stop = new AbortController();
     let isFirst = true;
+    let sentBytes = 0;
     const server = await startServer((_, response) => {
-      const drip = setInterval(() => response.write(' '), 20);
+      const drip = setInterval(() => response.write(' ', () => sentBytes++), 20);
       response.once('close', () => clearInterval(drip));
       if (!isFirst) stop.abort(new Error('enough'));
       isFirst = false;
       return undefined;
     });
-    const { message } = await expectSnapshotError(
-      connect(server.address).call({ ...CALL, timeoutMs: 200 }, NEVER_ABORTED),
-      TOKEN,
-    );
+    useFakeTimeouts();
+    const calling = connect(server.address).call({ ...CALL, timeoutMs: 200 }, NEVER_ABORTED);
+    for (let half = 0; half < 2; half++) {
+      const sentBefore = sentBytes;
+      await until('more data', async () => sentBytes > sentBefore + 1);
+      vi.advanceTimersByTime(100);
+    }
+    const { message } = await expectSnapshotError(calling, TOKEN);
     expect(message).toBe(`vault: ${server.address}: no complete response within 0.2 s`);
     expect(await expectSnapshotError(connect(server.address).call(CALL, stop.signal))).toMatchObject({
       code: 'stopped',

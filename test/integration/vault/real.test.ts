@@ -7,8 +7,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import { MINUTE_MS } from '../../../src/base/units.ts';
 import { fileSecret } from '../../../src/configuration/local-secrets.ts';
 import type { VaultClient, VaultSettings } from '../../../src/vault/vault.ts';
+import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { RecordingLog } from '../../support/fakes/recording-log.ts';
 import { startClosingProxy } from '../../support/fakes/vault/closing-proxy.ts';
 import {
@@ -160,11 +162,17 @@ describe('a login to a real node with TLS', () => {
 
   it('renews its token and replaces it at the maximum TTL', async () => {
     const log = new RecordingLog();
-    const client = openClient(await createAppRole('short', { token_ttl: '4s', token_max_ttl: '8s' }), {
-      log,
-    });
+    const clock = new FakeClock();
+    const login = await createAppRole('short', { token_ttl: '1h', token_max_ttl: '2h' });
+    const client = openClient(login, { log, clock });
     client.keepAlive();
-    await until('a second login', async () => log.of('vault_login').length > 1);
+    await clock.advance(70 * MINUTE_MS);
+    expect(log.of('vault_login')).toHaveLength(1);
+
+    // Vault's clock has hardly moved, so bring the maximum TTL closer instead. It limits the next renewal.
+    await vault.write('auth/approle/role/short', { token_ttl: '20m', token_max_ttl: '20m' });
+    await clock.advance(30 * MINUTE_MS);
+    expect(log.of('vault_login')).toHaveLength(2);
     await expectSnapshot(client);
     expect(log.events()).toEqual([]);
     await client.close();

@@ -6,7 +6,9 @@ import type { Socket } from 'node:net';
 import { gzipSync } from 'node:zlib';
 import { describe, expect, it, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import { HOUR_MS } from '../../../src/base/units.ts';
 import { SnapshotError } from '../../../src/errors.ts';
+import { useFakeTimeouts } from '../../support/fakes/fake-timeouts.ts';
 import { RESPONSE_HEADS, startClosingProxy } from '../../support/fakes/vault/closing-proxy.ts';
 import { startRawVault } from '../../support/fakes/vault/http-vault.ts';
 import {
@@ -106,39 +108,46 @@ describe('openSnapshot', () => {
   it('fails after the stall timeout and closes the connection', async () => {
     const { client, server } = await startVaultAndClient(
       (socket) => void socket.write(RESPONSE_HEAD + asChunk(Buffer.from('x'))),
-      {
-        stallTimeoutMs: 100,
-      },
+      { stallTimeoutMs: 100 },
     );
     expect((await expectSnapshotError(downloadSnapshot(client), TOKEN)).code).toBe('vault_error');
     await server.closedConnections(1);
   });
 
   it('does not limit the total time, or the time of its reader', async () => {
+    const connected = Promise.withResolvers<Socket>();
     const { client } = await startVaultAndClient(
       (socket) => {
         socket.write(RESPONSE_HEAD);
-        const parts = Array.from({ length: 30 }, (_, index) =>
-          ARCHIVE.subarray(index * 100_000, (index + 1) * 100_000),
-        );
-        const drip = setInterval(() => {
-          const part = parts.shift();
-          if (part) return void socket.write(asChunk(part));
-          clearInterval(drip);
-          socket.end('0\r\n\r\n');
-        }, 50);
+        connected.resolve(socket);
       },
-      { stallTimeoutMs: 1000 },
+      { stallTimeoutMs: 1_000 },
     );
-    let bytes = 0;
-    for await (const chunk of await client.openSnapshot(NEVER_ABORTED)) {
-      if (bytes === 0) {
-        vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
-        await vi.advanceTimersByTimeAsync(3_600_000);
-        vi.useRealTimers();
+    useFakeTimeouts();
+    const chunks = await client.openSnapshot(NEVER_ABORTED);
+    const socket = await connected.promise;
+    const send = async () => {
+      for (let offset = 0; offset < 3_000_000; offset += 10_000) {
+        await new Promise((resolve) =>
+          socket.write(asChunk(ARCHIVE.subarray(offset, offset + 10_000)), resolve),
+        );
+        // The client runs in this process, so it receives the data in the next turn of the event loop.
+        for (let turn = 0; turn < 2; turn++) await new Promise(setImmediate);
+        vi.advanceTimersByTime(100);
       }
-      bytes += chunk.length;
-    }
+      socket.end('0\r\n\r\n');
+    };
+    const read = async () => {
+      let bytes = 0;
+      for await (const chunk of chunks) {
+        if (bytes === 0) vi.advanceTimersByTime(HOUR_MS);
+        bytes += chunk.length;
+      }
+      return bytes;
+    };
+
+    const [bytes] = await Promise.all([read(), send()]);
+
     expect(bytes).toBe(3_000_000);
   });
 

@@ -3,6 +3,7 @@
 // (Infisical, Azure's identities, webhooks). gcs/, s3/ and vault/ have HTTP servers and proxies that
 // misbehave on demand. Real servers are in ../servers/.
 
+import { once } from 'node:events';
 import type { Fields } from '../../../src/base/fields.ts';
 import { abortReason, SnapshotError } from '../../../src/errors.ts';
 import type { ClusterFacts, MountedEngine } from '../../../src/snapshot/manifest.ts';
@@ -64,16 +65,18 @@ export class FakeVault implements Vault {
   readonly calls: string[] = [];
   /** The number of archives that are being read. */
   openArchives = 0;
+  /** Whether a call is hanging, as the test has scripted it. */
+  isHanging = false;
 
   async leadership(signal: AbortSignal): Promise<Leadership> {
     this.#record('leadership', signal);
     const next = this.leaderships.length > 1 ? this.leaderships.shift() : this.leaderships[0];
-    return playResponse(next ?? LEADER, signal);
+    return this.#playResponse(next ?? LEADER, signal);
   }
 
   async describe(signal: AbortSignal): Promise<ClusterFacts> {
     this.#record('describe', signal);
-    return playResponse(this.facts, signal);
+    return this.#playResponse(this.facts, signal);
   }
 
   async status(signal: AbortSignal): Promise<NodeStatus> {
@@ -87,7 +90,7 @@ export class FakeVault implements Vault {
 
   async writeCanary(place: CanaryPath, fields: Fields, signal: AbortSignal): Promise<1 | 2> {
     this.#record('writeCanary', signal);
-    const version = await playResponse(this.canary, signal);
+    const version = await this.#playResponse(this.canary, signal);
     this.canaries.push({ place, fields });
     this.secrets.set(place.path, fields);
     return version;
@@ -104,7 +107,7 @@ export class FakeVault implements Vault {
 
   async openSnapshot(signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     this.#record('openSnapshot', signal);
-    return this.#send(await playResponse(this.archive, signal), signal);
+    return this.#send(await this.#playResponse(this.archive, signal), signal);
   }
 
   keepAlive(): void {
@@ -139,22 +142,18 @@ export class FakeVault implements Vault {
         if (signal.aborted) throw abortReason(signal);
         yield sentBytes.subarray(position, position + size);
       }
-      if (by !== undefined) await playResponse(by, signal);
+      if (by !== undefined) await this.#playResponse(by, signal);
     } finally {
       this.openArchives--;
     }
   }
-}
 
-async function playResponse<Answer>(
-  scripted: Answer | ScriptedFailure,
-  signal: AbortSignal,
-): Promise<Answer> {
-  if (scripted instanceof SnapshotError) throw scripted;
-  if (scripted !== 'hang') return scripted as Answer;
-  return new Promise((_, reject) => {
-    const end = () => reject(abortReason(signal));
-    if (signal.aborted) end();
-    signal.addEventListener('abort', end, { once: true });
-  });
+  async #playResponse<Answer>(scripted: Answer | ScriptedFailure, signal: AbortSignal): Promise<Answer> {
+    if (scripted instanceof SnapshotError) throw scripted;
+    if (scripted !== 'hang') return scripted as Answer;
+    this.isHanging = true;
+    if (!signal.aborted) await once(signal, 'abort');
+    this.isHanging = false;
+    throw abortReason(signal);
+  }
 }

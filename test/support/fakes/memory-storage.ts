@@ -70,6 +70,8 @@ export class MemoryStorage extends Storage {
   readonly locked = new Set<string>();
   /** While this is true, one bit changes in each object that is stored. */
   isCorrupting = false;
+  /** Whether a step is hanging because of an injected fault. */
+  isHanging = false;
   readonly #settings: { idleMs: number };
   readonly #faults: { readonly fault: StorageFault; remainingSteps: number }[] = [];
 
@@ -115,9 +117,14 @@ export class MemoryStorage extends Storage {
     const candidates = this.#faults.filter(({ fault }) => fault.step === step);
     for (const entry of candidates) entry.remainingSteps--;
     const due = candidates.find(({ remainingSteps }) => remainingSteps === 0);
-    if (due?.fault.error === 'hang') await untilAborted(signal);
-    else if (due !== undefined)
+    if (due === undefined) return;
+    if (due.fault.error !== 'hang')
       throw due.fault.error ?? new SnapshotError('storage_unavailable', `${step} failed as asked`);
+
+    this.isHanging = true;
+    await untilAborted(signal).finally(() => {
+      this.isHanging = false;
+    });
   }
 }
 

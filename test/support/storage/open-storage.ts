@@ -51,7 +51,7 @@ export async function openDriver(destination: DestinationOptions): Promise<Drive
 export function depsOf({
   caCert,
   env = {},
-  idleMs = 30_000,
+  idleMs = 60_000,
   pageSize,
   isDeleted = false,
   aheadMs = 0,

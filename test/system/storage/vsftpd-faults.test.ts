@@ -27,7 +27,7 @@ async function startForTest(settings: Settings = {}): Promise<FtpsServer> {
   return server;
 }
 
-function open(server: FtpsServer, block: object = {}, idleMs = 30_000) {
+function open(server: FtpsServer, block: object = {}, idleMs = 60_000) {
   const destination = ftpsDestination(server);
   const storage = openStorage({ ...destination, idleMs, block: { ...destination.block, ...block } });
   onTestFinished(() => storage.close());

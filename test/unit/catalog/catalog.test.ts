@@ -341,7 +341,6 @@ describe('a missing snapshot', () => {
     const reader = await createClusterFixture([destinationOf(slowStorage)], {
       clock,
       vault: undefined,
-      waitTimeoutMs: 60_000,
     });
     expect((await checkNow(reader)).destinations).toMatchObject([{ missing: [], catalog: { revision: 2 } }]);
   });

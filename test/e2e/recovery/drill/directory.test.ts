@@ -6,6 +6,7 @@ import { afterEach, expect, it, vi } from 'vitest';
 import { startIsolatedServer } from '../../../../src/recovery/sandbox/isolated-server.ts';
 import { keepInUse } from '../../../../src/recovery/sandbox/server-directory.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
+import { until } from '../../../support/helpers/wait.ts';
 
 afterEach(() => void vi.useRealTimers());
 
@@ -15,7 +16,7 @@ it('keeps a directory that is in use from looking abandoned', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
   const release = keepInUse(path);
   vi.advanceTimersByTime(3_600_000);
-  await vi.waitFor(async () => expect((await stat(path)).mtimeMs).toBeGreaterThan(0));
+  await until('a new modification time', async () => (await stat(path)).mtimeMs > 0);
   release();
   expect(vi.getTimerCount()).toBe(0);
 });

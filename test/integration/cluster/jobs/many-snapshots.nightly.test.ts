@@ -14,7 +14,7 @@ it('reports no snapshot as missing, even if there are 10,000', async () => {
   const storage = new MemoryStorage({ now: () => clock.now(), pageSize: 20_000 });
   for (let hoursAgo = 1; hoursAgo < 10_020; hoursAgo++)
     addSnapshot(storage, new Date(clock.now().getTime() - hoursAgo * HOUR_MS));
-  const fixture = await createClusterFixture([destinationOf(storage)], { clock, waitTimeoutMs: 60_000 });
+  const fixture = await createClusterFixture([destinationOf(storage)], { clock });
   await runFor(fixture, 2.2 * HOUR_MS);
   const { snapshots, missing } = fixture.state.destinations[0]!;
   expect([snapshots.length, missing]).toEqual([10_022, []]);

@@ -1,7 +1,7 @@
 // Tests the job that deletes old snapshots, with a fake Vault and destinations in memory. Most tests have one
 // snapshot per day, and identify it by its day: 1 is January 1, 2026.
 
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { keyPrefix } from '../../../../src/base/object-key.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
@@ -10,6 +10,7 @@ import { planPrune, retentionJob } from '../../../../src/cluster/jobs/retention-
 import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
+import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import { LEADER, STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { MemoryStorage, type StorageFault } from '../../../support/fakes/memory-storage.ts';
 import {
@@ -24,6 +25,7 @@ import {
   startLoopWithRetention,
   taskOf,
 } from '../../../support/fixtures/cluster-fixture.ts';
+import { until } from '../../../support/helpers/wait.ts';
 
 const keepLast = (count: number) => ({ retain: { ...KEEP_ALL, last: count } });
 const DENIED = new SnapshotError('storage_denied', 'no such right');
@@ -378,13 +380,20 @@ describe('a failure during retention', () => {
   ] as const)('times out, and ends right away if the daemon stops: %s', async (step) => {
     const storage = storageWith([1, 2, 3]);
     const fixture = await createCheckedCluster(storage);
-    storage.setIdleTimeout(100);
+    storage.setIdleTimeout(MINUTE_MS);
+    useFakeTimeouts();
     storage.inject({ step, error: 'hang' });
-    expect(await prune(fixture)).toMatchObject({ code: 'storage_unavailable' });
+    const timingOut = prune(fixture);
+    await until('the first run to hang', async () => storage.isHanging);
+    vi.advanceTimersByTime(MINUTE_MS);
+    expect(await timingOut).toMatchObject({ code: 'storage_unavailable' });
 
-    storage.setIdleTimeout(60_000);
+    const stop = new AbortController();
     storage.inject({ step, error: 'hang' });
-    await expect(prune(fixture, AbortSignal.timeout(50))).rejects.toMatchObject({ code: 'run_timeout' });
+    const stopping = prune(fixture, stop.signal);
+    await until('the second run to hang', async () => storage.isHanging);
+    stop.abort();
+    await expect(stopping).rejects.toMatchObject({ code: 'stopped' });
     // Only the first run has logged a failure. A stop does not count as one.
     expect(fixture.log.of('prune_failed')).toHaveLength(1);
   });

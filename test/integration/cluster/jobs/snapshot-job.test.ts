@@ -11,6 +11,7 @@ import { SnapshotError } from '../../../../src/errors.ts';
 import { ManifestSchema, renderManifest } from '../../../../src/snapshot/manifest.ts';
 import { parseFields, parseRecord } from '../../../../src/snapshot/record-fields.ts';
 import { Signatures } from '../../../../src/snapshot/signature.ts';
+import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import { STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { type FaultStep, MemoryStorage, type StorageFault } from '../../../support/fakes/memory-storage.ts';
 import { buildArchive } from '../../../support/fixtures/archive.ts';
@@ -27,11 +28,14 @@ import {
 import { createKeyPair } from '../../../support/fixtures/signing-keys.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { sha256Hex } from '../../../support/helpers/sha256.ts';
+import { until } from '../../../support/helpers/wait.ts';
 import { openStorage } from '../../../support/storage/open-storage.ts';
 
 const ARCHIVE = buildArchive({ padStateTo: 300_000, index: 42 });
 /** The fake clock starts at noon. A name continues with six more digits for the nanoseconds. */
 const NAME_PREFIX_AT_NOON = 'raft_snapshot-1772366400000';
+/** This is shorter than all other timeouts, so that it expires first. */
+const RUN_TIMEOUT_MS = 1_000;
 const DENIED = new SnapshotError('storage_denied', 'no such right');
 
 /** Requests a snapshot, as `vault-snapshotd snapshot` does. */
@@ -82,11 +86,7 @@ async function expectNothingLeft(
   for (const { openUploads } of storages) expect([...openUploads]).toEqual([]);
 }
 
-/**
- * Waits for a condition. The timeout is longer than vitest's default, because other tests can keep this host
- * busy.
- */
-const untilReached = (isReached: () => unknown) => vi.waitUntil(isReached, { timeout: 10_000, interval: 10 });
+const untilReached = (isReached: () => unknown) => until(String(isReached), async () => Boolean(isReached()));
 
 describe('a run', () => {
   it('stores the same archive and manifest at every destination, and logs each location', async () => {
@@ -225,18 +225,22 @@ describe('a run without a valid snapshot', () => {
       code: 'vault_error',
       by: new SnapshotError('vault_error', 'vault: cut'),
     },
-    { what: 'Vault stops sending', code: 'run_timeout', by: 'hang', timeoutMs: 100 },
-    { what: 'Vault does not respond', code: 'run_timeout', archive: 'hang', timeoutMs: 100 },
+    { what: 'Vault stops sending', code: 'run_timeout', by: 'hang' },
+    { what: 'Vault does not respond', code: 'run_timeout', archive: 'hang' },
   ] as const)('stores nothing and logs the error if $what', async ({ code, ...fault }) => {
     const [aws, gcp] = createStorages('aws', 'gcp');
-    // The long wait gives the run time to clean up, even if other tests keep this host busy.
-    const limits: Parameters<typeof createClusterFixture>[1] =
-      'timeoutMs' in fault ? { timeoutMs: fault.timeoutMs, waitTimeoutMs: 10_000 } : {};
-    const fixture = await createClusterWith([aws!, gcp!], limits);
+    const fixture = await createClusterWith([aws!, gcp!], { timeoutMs: RUN_TIMEOUT_MS });
     if ('archive' in fault) fixture.vault.archive = fault.archive as Buffer;
     if ('by' in fault) fixture.vault.archiveFailure = { afterBytes: 200_000, by: fault.by };
 
-    const error = await errorOfRequest(fixture);
+    useFakeTimeouts();
+    const failing = errorOfRequest(fixture);
+    if (code === 'run_timeout') {
+      await untilReached(() => fixture.vault.isHanging);
+      vi.advanceTimersByTime(RUN_TIMEOUT_MS);
+    }
+
+    const error = await failing;
     expect(error).toMatchObject({ code });
     expect([...aws!.objects.keys(), ...gcp!.objects.keys()]).toEqual([]);
     await expectNothingLeft(fixture, aws!, gcp!);
@@ -439,8 +443,14 @@ describe('a failing destination', () => {
   it('times out at the end of the run if it hangs', async () => {
     const [fast, slow] = createStorages('fast', 'slow');
     slow!.inject({ step: 'commit', error: 'hang' });
-    const fixture = await createClusterWith([fast!, slow!], { timeoutMs: 1_000, waitTimeoutMs: 10_000 });
-    const { stored, errors } = await requestSnapshot(fixture);
+    const fixture = await createClusterWith([fast!, slow!], { timeoutMs: RUN_TIMEOUT_MS });
+    useFakeTimeouts();
+    const running = requestSnapshot(fixture);
+    await untilReached(() => fixture.log.of('snapshot_delivered').length > 0);
+    await untilReached(() => slow!.isHanging);
+    vi.advanceTimersByTime(RUN_TIMEOUT_MS);
+
+    const { stored, errors } = await running;
     expect(stored).toMatchObject([{ destination: 'fast' }]);
     expect(errors).toMatchObject({ slow: { code: 'run_timeout' } });
     await expectNothingLeft(fixture, slow!);
@@ -524,7 +534,7 @@ describe('a requested snapshot', () => {
       stored: [{ destination: 'good' }],
       errors: { down: {} },
     });
-  }, 10_000);
+  });
 });
 
 describe('the canary', () => {

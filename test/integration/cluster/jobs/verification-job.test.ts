@@ -3,7 +3,7 @@
 // snapshot is taken every hour.
 
 import { generateHybridIdentity, identityToRecipient } from 'age-encryption';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { Semaphore } from '../../../../src/base/async/parallel.ts';
 import { literalSecret } from '../../../../src/base/secret.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
@@ -19,6 +19,7 @@ import { SpoolDirectory } from '../../../../src/snapshot/spool.ts';
 import { isRewritten } from '../../../../src/snapshot/stored-snapshot.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../../support/fakes/fake-host.ts';
+import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import { LEADER, STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
 import {
@@ -31,6 +32,7 @@ import {
   startLoop,
 } from '../../../support/fixtures/cluster-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
+import { until } from '../../../support/helpers/wait.ts';
 
 /** With this schedule, the first verification is due two and a half hours after a test starts. */
 const AT_HALF_PAST_TWO = { kind: 'cron', expression: '30 14 * * *', timezone: 'UTC' } as const;
@@ -196,10 +198,14 @@ describe('scheduled verification', () => {
     const { clock, storages, fixture, stop } = await startVerifyingLeader({ names: ['aws', 'disk'] });
     const [aws] = storages;
     await clock.advance(2.5 * HOUR_MS - 1);
-    aws!.setIdleTimeout(100);
+    aws!.setIdleTimeout(MINUTE_MS);
     // The seventh read is the snapshot itself.
     aws!.inject({ step: 'read', nth: 7, error: 'hang' });
-    await clock.advance(1);
+    useFakeTimeouts();
+    const verifying = clock.advance(1);
+    await until('the read to hang', async () => aws!.isHanging);
+    vi.advanceTimersByTime(MINUTE_MS);
+    await verifying;
     expect(verifiedSnapshots(fixture)).toEqual(['disk 14:00']);
     expect(fixture.state.jobs.verification?.errors).toMatchObject({ aws: { code: 'storage_unavailable' } });
 

@@ -2,7 +2,7 @@
 // These tests cover what a check finds, with a fake Vault and destinations in memory. The clock starts on
 // 2026-03-01 at 12:00.
 
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { ClusterState } from '../../../../src/cluster/state/cluster-state.ts';
@@ -14,6 +14,7 @@ import { renderManifest } from '../../../../src/snapshot/manifest.ts';
 import { drillRecordName } from '../../../../src/snapshot/name.ts';
 import { copySnapshot } from '../../../../src/storage/snapshots/copy.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
+import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import { LEADER, STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
 import {
@@ -30,6 +31,7 @@ import {
   startLoopWithRetention,
 } from '../../../support/fixtures/cluster-fixture.ts';
 import { exampleDrillRecord } from '../../../support/fixtures/manifest.ts';
+import { until } from '../../../support/helpers/wait.ts';
 
 const SEALED = new SnapshotError('vault_sealed', 'vault: sealed');
 const DENIED = new SnapshotError('storage_denied', 'no such right');
@@ -53,6 +55,14 @@ const dueAndOverdueTimes = ({ destinations: [destination] }: ClusterState) =>
  */
 const problemsOf = ({ state, clock }: ClusterFixture) =>
   findProblems(state, clock.now()).map(({ destination = '', topic }) => `${destination} ${topic}`);
+
+/** Runs a check in which a server hangs, and lets the time pass that the check waits for it. */
+async function checkWhileHanging(fixture: ClusterFixture, server: { readonly isHanging: boolean }) {
+  const checking = checkNow(fixture);
+  await until('the server to hang', async () => server.isHanging);
+  vi.advanceTimersByTime(fixture.cluster.waitTimeoutMs);
+  await checking;
+}
 
 describe('a check', () => {
   it('finds the role of this node, the stored snapshots, and when the next one is due', async () => {
@@ -99,13 +109,15 @@ describe('a check', () => {
     addSnapshot(bad, todayAt('11:30'));
     if (server === 'vault') fixture.vault.leaderships = ['hang'];
     else aws.inject({ step: 'list', error: 'hang' });
-    aws.setIdleTimeout(60);
-    await checkNow(fixture);
+    aws.setIdleTimeout(HOUR_MS);
+    useFakeTimeouts();
+    await checkWhileHanging(fixture, server === 'vault' ? fixture.vault : aws);
     expect(fixture.state.destinations[1]?.snapshots).toHaveLength(1);
     if (server === 'vault') expect(fixture.state.vault.failure?.code).toBe('vault_unreachable');
     else {
       // The listing continues in the background, because it might only be slow.
       expect(fixture.state.destinations[0]).not.toHaveProperty('failure');
+      vi.advanceTimersByTime(HOUR_MS);
       await Promise.all(fixture.cluster.listings.values());
       await checkNow(fixture);
       expect(fixture.state.destinations[0]?.failure?.code).toBe('storage_unavailable');
@@ -115,7 +127,11 @@ describe('a check', () => {
   it('reports an overdue snapshot even if the first listing hangs', async () => {
     const { clock, aws, fixture } = await createHourlyCluster();
     aws.inject({ step: 'list', error: 'hang' });
-    await checkNow(fixture);
+    aws.setIdleTimeout(HOUR_MS);
+    useFakeTimeouts();
+    await checkWhileHanging(fixture, aws);
+    // Only the check that starts a listing waits for it.
+    vi.useRealTimers();
     expect(problemsOf(fixture)).toEqual([]);
     clock.pass(2 * HOUR_MS);
     await checkNow(fixture);

@@ -45,7 +45,7 @@ describe('S3', () => {
     return () => server.stop();
   });
 
-  const openS3 = (block: DestinationOptions['block'] = {}, idleMs = 10_000) =>
+  const openS3 = (block: DestinationOptions['block'] = {}, idleMs = 60_000) =>
     storageForTest({
       ...s3Destination(
         { endpoint: server.endpoint, accessKeyId: 'id', secretAccessKey: 'key' },
@@ -117,7 +117,7 @@ describe('Google Cloud Storage', () => {
     return () => google.close();
   });
 
-  const openGcs = (options: object = {}, idleMs = 10_000) =>
+  const openGcs = (options: object = {}, idleMs = 60_000) =>
     storageForTest({
       kind: 'gcp',
       block: { bucket: 'bucket', endpoint: google.endpoint, options },
@@ -203,12 +203,12 @@ describe('Azure', () => {
   });
 
   /** Opens the container behind a proxy that can change each request. */
-  async function openBehindProxy(handle: (exchange: Exchange) => unknown, idleMs = 10_000) {
+  async function openBehindProxy(handle: (exchange: Exchange) => unknown, idleMs = 60_000) {
     const { address } = await proxyForTest(azurite.endpoint, handle);
     return openAzure({ endpoint: `${address}/${AZURITE_ACCOUNT}` }, idleMs);
   }
 
-  function openAzure(block: DestinationOptions['block'] = {}, idleMs = 10_000) {
+  function openAzure(block: DestinationOptions['block'] = {}, idleMs = 60_000) {
     const login = { account_name: AZURITE_ACCOUNT, account_key: AZURITE_KEY };
     const fullBlock = { container_name, endpoint: azurite.endpoint, ...login, ...block };
     return storageForTest({ kind: 'azure', block: fullBlock, idleMs, pageSize: 2 });

@@ -9,13 +9,16 @@ import { inspect } from 'node:util';
 import { ContainerSASPermissions } from '@azure/storage-blob';
 import { beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
+import type { Storage } from '../../../../src/storage/storage.ts';
 import { startAzureIdentity } from '../../../support/fakes/azure-identity.ts';
+import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import { startProxiedGoogle } from '../../../support/fakes/gcs/proxied-google.ts';
 import { TokenServer } from '../../../support/fakes/gcs/token-server.ts';
 import { hang, respondWith, WebReceiver } from '../../../support/fakes/web-receiver.ts';
 import { Authority } from '../../../support/helpers/certificates.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
+import { until } from '../../../support/helpers/wait.ts';
 import {
   AZURITE_ACCOUNT,
   AZURITE_KEY,
@@ -175,18 +178,27 @@ describe('S3', () => {
   });
 });
 
+/** Expects a request to fail once its login has been hanging for a minute. */
+async function expectLoginTimeout(storage: Storage, isHanging: () => boolean): Promise<void> {
+  useFakeTimeouts();
+  const request = storage.stat(KEY, NEVER_ABORTED);
+  await until('the login to hang', async () => isHanging());
+  vi.advanceTimersByTime(60_000);
+  await expect(request).rejects.toMatchObject({ code: 'storage_unavailable' });
+  vi.useRealTimers();
+}
+
 describe('Google Cloud Storage', () => {
   /** Starts fakes of Google and its token service behind a proxy, with certificates from a private CA. */
   async function createFixture() {
     const { authority, google, proxy } = await startProxiedGoogle();
-    const open = (block: DestinationOptions['block'] = {}, idleMs = 30_000) => {
+    const open = (block: DestinationOptions['block'] = {}) => {
       const env = { HTTPS_PROXY: proxy.address };
       const destination = {
         kind: 'gcp',
         block: { bucket: 'bucket', ...block },
         caCert: authority.caFile,
         env,
-        idleMs,
       };
       return storageForTest(destination);
     };
@@ -252,8 +264,8 @@ describe('Google Cloud Storage', () => {
     const GCE_METADATA_HOST = machine.address.replace('http://', '');
     stubEnv({ GCE_METADATA_HOST, METADATA_SERVER_DETECTION: 'assume-present' });
     machine.isSilent = true;
-    const storage = open({}, 1_000);
-    await expect(storage.stat(KEY, NEVER_ABORTED)).rejects.toMatchObject({ code: 'storage_unavailable' });
+    const storage = open();
+    await expectLoginTimeout(storage, () => machine.requests.length > 0);
     machine.isSilent = false;
     await storage.stat(KEY, NEVER_ABORTED);
     expect(authorizations()).toEqual(['Bearer token-1']);
@@ -346,8 +358,8 @@ describe('Azure', () => {
     };
     const machine = await startAzureIdentity([hang, respondWith(200, {}, JSON.stringify(issued))]);
     stubEnv({ HTTP_PROXY: UNREACHABLE_URL });
-    const storage = open({ options: { clientId: 'of-the-backup' } }, { idleMs: 1_000 });
-    await expect(storage.stat(KEY, NEVER_ABORTED)).rejects.toMatchObject({ code: 'storage_unavailable' });
+    const storage = open({ options: { clientId: 'of-the-backup' } });
+    await expectLoginTimeout(storage, () => machine.lines.length > 0);
     await put(storage, 'snapshot');
     expect(machine.lines.at(-1)).toContain('of-the-backup');
   });

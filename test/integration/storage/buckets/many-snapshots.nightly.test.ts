@@ -54,7 +54,7 @@ it('deletes the oldest tenth, including the manifests', async () => {
   const storage = openStorage({ kind: 'local', block: { path: join(folder, '..') } });
   const destination = destinationOf(storage, { retain: { ...KEEP_ALL, last: 100 } });
   const clock = new FakeClock(new Date(LATEST_MS).toISOString());
-  const fixture = await createClusterFixture([destination], { clock, id: 'id-1', waitTimeoutMs: 60_000 });
+  const fixture = await createClusterFixture([destination], { clock, id: 'id-1' });
   const state = await checkNow(fixture);
   const { removed, postponed, error } = await runRetention(
     fixture.cluster,

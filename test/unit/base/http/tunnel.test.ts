@@ -3,11 +3,12 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { inspect } from 'node:util';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { createAgent } from '../../../../src/base/http/agent.ts';
 import { createRoute } from '../../../../src/base/http/authorities.ts';
 import { exchange, openRequest, readText, sendRequest } from '../../../../src/base/http/client.ts';
+import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import { startConnectProxy } from '../../../support/fakes/gcs/connect-proxy.ts';
 import { Authority } from '../../../support/helpers/certificates.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
@@ -33,7 +34,7 @@ it.each([
   'https',
 ] as const)('connects to an IP address with %s, once for several requests', async (scheme) => {
   const { url, proxy, route } = await startServerAndProxy(scheme);
-  const agent = createAgent(url, route, { keepAlive: true, timeout: 5_000 });
+  const agent = createAgent(url, route, { keepAlive: true, timeout: 60_000 });
   onTestFinished(() => agent.destroy());
   for (let count = 0; count < 2; count++) {
     const response = await exchange(openRequest({ method: 'GET', url }, agent), undefined, NEVER_ABORTED);
@@ -93,9 +94,11 @@ it('closes the connection to an unresponsive proxy when the signal aborts', asyn
 it('times out if the proxy does not respond', async () => {
   const { proxy, connection } = await startSilentProxy();
   const url = new URL('https://vault.example');
-  const agent = createAgent(url, { proxy }, { timeout: 50 });
+  const agent = createAgent(url, { proxy }, { timeout: 5_000 });
+  useFakeTimeouts();
   const sent = exchange(openRequest({ method: 'GET', url }, agent), undefined, NEVER_ABORTED);
-  await expect(sent).rejects.toMatchObject({ code: 'PROXY_UNREACHABLE' });
   const [socket] = await connection;
+  vi.advanceTimersByTime(5_000);
+  await expect(sent).rejects.toMatchObject({ code: 'PROXY_UNREACHABLE' });
   await once(socket.resume(), 'close');
 });

@@ -6,15 +6,17 @@ export type ScheduleRule =
   | { readonly kind: 'interval'; readonly everyMs: number }
   | { readonly kind: 'cron'; readonly expression: string; readonly timezone: string };
 
+/** Each expression is only parsed once, because every refresh of a cluster calculates several times from it. */
+const parsedRules = new WeakMap<ScheduleRule, Cron>();
+
 /** Returns the first time after `from` at which the schedule is due. */
 export function nextTime(rule: ScheduleRule, from: Date): Date {
   if (rule.kind === 'interval') return new Date(from.getTime() + rule.everyMs);
-  const { expression, timezone } = rule;
+  const cron = parsedRules.get(rule) ?? new Cron(rule.expression, { timezone: rule.timezone });
+  parsedRules.set(rule, cron);
   // If the expression has no future match, return a time in a year. That only happens if its last match has
   // passed while the daemon was running, because the configuration rejects expressions that never match.
-  return (
-    new Cron(expression, { timezone, paused: true }).nextRun(from) ?? new Date(from.getTime() + 366 * DAY_MS)
-  );
+  return cron.nextRun(from) ?? new Date(from.getTime() + 366 * DAY_MS);
 }
 
 /** Returns the interval between the next two times after `from` at which the schedule is due. */

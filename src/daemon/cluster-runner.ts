@@ -8,7 +8,7 @@ import type { Job } from '../cluster/jobs/job.ts';
 import { retentionJob } from '../cluster/jobs/retention-job.ts';
 import { type RunResult, snapshotJob } from '../cluster/jobs/snapshot-job.ts';
 import { changeVerificationJob, verificationJob } from '../cluster/jobs/verification-job.ts';
-import { Loop, type LoopSetup, type StopSignals } from '../cluster/loop.ts';
+import { Loop, type LoopSetup, type RefreshListener, type StopSignals } from '../cluster/loop.ts';
 import { type ClusterHandle, openCluster } from '../cluster/open.ts';
 import { describeSkippedRun } from '../cluster/state/refresh-state.ts';
 import { scheduleOf } from '../configuration/configuration.ts';
@@ -44,6 +44,7 @@ export interface SharedResources {
    * Makes the clusters start one after the other, because the first check of a cluster is the most expensive.
    */
   readonly starts: Semaphore;
+  readonly onRefresh: RefreshListener;
 }
 
 /**
@@ -81,7 +82,7 @@ export class ClusterRunner {
   constructor(configuration: ClusterConfiguration<DriverDefinition>, shared: SharedResources) {
     this.#shared = shared;
     this.#active = this.#open(configuration);
-    this.loop = new Loop(this.#active);
+    this.loop = new Loop(this.#active, shared.onRefresh);
   }
 
   /** The configuration in effect. */

@@ -4,11 +4,13 @@
 //
 // - This file checks for alerts regularly, delivers them with retries, and saves which ones were sent.
 // - `cluster-alerts.ts` selects the problems that this node has to send alerts about.
+// - `urgent-alerts.ts` finds the alerts that cannot wait for the regular checks, because the interval is short.
 // - `compare-alerts.ts` compares those with what a target has already received.
 // - `message.ts` and `webhook-formats.ts` write the messages.
 // - `targets.ts` creates the receivers from the configuration and calls webhooks. `email.ts` sends email.
 
 import * as v from 'valibot';
+import { anySignal } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
 import type { Parsed } from '../../base/schema.ts';
 import { type Clock, systemClock, waitFor } from '../../base/time/clock.ts';
@@ -30,6 +32,7 @@ import { reportsForCluster } from '../problems/reporter.ts';
 import { type ClusterAlerts, findAlerts, localKeyOf } from './cluster-alerts.ts';
 import { compareAlerts, type OpenAlert, OpenAlertSchema } from './compare-alerts.ts';
 import type { Alert, AlertMessage } from './message.ts';
+import { UrgentAlerts } from './urgent-alerts.ts';
 
 interface Receiver<Message> {
   /**
@@ -87,7 +90,15 @@ interface FailedDelivery {
 }
 
 const CHECK_INTERVAL_MS = 20_000;
+/** An urgent alert waits this long, so that an outage of many clusters does not cause as many messages. */
+const URGENT_DELAY_MS = 1_000;
 const MAX_BACKOFF_MS = 10 * MINUTE_MS;
+
+/**
+ * A `regular` check sends the alerts that the previous regular check has found, too. An `urgent` check comes in
+ * between, and only sends the urgent alerts. `once` is the only check of a run with `--once`.
+ */
+type CheckKind = 'regular' | 'urgent' | 'once';
 
 interface NotifierDeps {
   /**
@@ -101,8 +112,8 @@ interface NotifierDeps {
 
 /**
  * Sends the alerts and heartbeats of all clusters in a process. A target gets an alert when two checks in a
- * row have found the problem, when the problem gets worse or its cause changes, once a day as a reminder, and
- * when the problem is resolved.
+ * row have found the problem or it is urgent, when the problem gets worse or its cause changes, once a day as a
+ * reminder, and when the problem is resolved.
  */
 export class Notifier {
   readonly #deps: Required<NotifierDeps>;
@@ -117,10 +128,13 @@ export class Notifier {
    */
   readonly #pinged = new Map<string, Time>();
   /**
-   * The alerts that the previous call of `notify` found. An alert is only sent once two calls in a row have
-   * found it, because a snapshot run that is in progress might still resolve the problem.
+   * The alerts that the previous regular check found. An alert is only sent once two checks in a row have found
+   * it, because a snapshot run that is in progress might still resolve the problem.
    */
   #previousAlertKeys: ReadonlySet<string> = new Set();
+  readonly #urgentAlerts = new UrgentAlerts();
+  /** Aborts when an alert becomes urgent. Each check begins with a new controller. */
+  #wake = new AbortController();
 
   constructor(receivers: Receivers, { clock = systemClock, ...deps }: NotifierDeps) {
     this.#receivers = receivers;
@@ -146,12 +160,28 @@ export class Notifier {
     await this.#file.restore();
   }
 
-  /** Checks for alerts regularly, until the signal aborts. */
+  /** Call this after each refresh of a cluster's state, with the cluster's shortest interval. */
+  noticeRefresh(state: ClusterState, intervalMs: number): void {
+    if (this.#urgentAlerts.update(state, intervalMs, this.#deps.clock.monotonicMs())) this.#wake.abort();
+  }
+
+  /** Checks for alerts regularly, and when one becomes urgent, until the signal aborts. */
   async run(clusters: () => readonly ClusterState[], signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps;
     while (!signal.aborted) {
       await this.notify(clusters());
-      await waitFor(CHECK_INTERVAL_MS, this.#deps.clock, signal);
+      const nextCheckMs = clock.monotonicMs() + CHECK_INTERVAL_MS;
+      while (await this.#waitForUrgentAlert(nextCheckMs, signal)) await this.#check(clusters(), 'urgent');
     }
+  }
+
+  /** Resolves with true when an urgent alert has to be sent, or with false at this monotonic time. */
+  async #waitForUrgentAlert(untilMs: number, signal: AbortSignal): Promise<boolean> {
+    const { clock } = this.#deps;
+    await waitFor(untilMs - clock.monotonicMs(), clock, anySignal([signal, this.#wake.signal]));
+    if (!this.#wake.signal.aborted) return false;
+    await waitFor(URGENT_DELAY_MS, clock, signal);
+    return !signal.aborted && clock.monotonicMs() < untilMs;
   }
 
   /**
@@ -160,6 +190,12 @@ export class Notifier {
    * delay or second check.
    */
   async notify(states: readonly ClusterState[], isOnce = false): Promise<void> {
+    await this.#check(states, isOnce ? 'once' : 'regular');
+  }
+
+  async #check(states: readonly ClusterState[], kind: CheckKind): Promise<void> {
+    this.#wake = new AbortController();
+    const isOnce = kind === 'once';
     const now = this.#deps.clock.now();
     // If the file with the sent alerts is missing, all current alerts count as new.
     const openAlerts = { ...(this.#openAlerts ?? (await this.#file.load(OpenAlertsSchema))) };
@@ -170,7 +206,10 @@ export class Notifier {
     // cluster, and an invalid configuration file might hide the name of its cluster.
     const areAllClustersKnown =
       !isOnce && states.every((state) => wasChecked(state) && !state.jobs.configuration);
-    const isConfirmed = (alert: Alert) => isOnce || this.#previousAlertKeys.has(localKeyOf(alert));
+    const isConfirmed = (alert: Alert) =>
+      isOnce ||
+      this.#urgentAlerts.has(alert) ||
+      (kind === 'regular' && this.#previousAlertKeys.has(localKeyOf(alert)));
     const confirmed = clusters.map((cluster) => ({ ...cluster, toSend: cluster.toSend.filter(isConfirmed) }));
 
     // Sends what has changed to one target, and returns the alerts that are open there afterwards.
@@ -198,7 +237,8 @@ export class Notifier {
       ...heartbeats.map((heartbeat) => this.#sendHeartbeat(heartbeat, clusters, now)),
     ]);
 
-    this.#previousAlertKeys = new Set(clusters.flatMap(({ toSend }) => toSend.map(localKeyOf)));
+    if (kind !== 'urgent')
+      this.#previousAlertKeys = new Set(clusters.flatMap(({ toSend }) => toSend.map(localKeyOf)));
     this.#openAlerts = openAlerts;
     await this.#file.save(openAlerts);
   }

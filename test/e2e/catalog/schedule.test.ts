@@ -13,7 +13,7 @@ import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { Bucket, isRead } from './setup/bucket.ts';
 
-const INTERVAL_MS = 4_000;
+const INTERVAL_MS = 2_000;
 const frequency = `${INTERVAL_MS / 1000}s`;
 
 const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs()]);

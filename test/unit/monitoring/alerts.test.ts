@@ -332,6 +332,27 @@ it('sends an alert within a minute', async () => {
   expect(sent()).toEqual(['+ s3 snapshots']);
 });
 
+it('sends the urgent alerts of many clusters in one message, and hurries no other alert', async () => {
+  const { notifier, clock, sent } = await createFixture();
+  const stop = new AbortController();
+  const urgent = ['a', 'b', 'c'].map((key) => ({ ...withMissing(1), key }));
+  const notifying = notifier.run(() => [...urgent, S3_FAILS], stop.signal);
+  for (const state of urgent) notifier.noticeRefresh(state, 10_000);
+  await clock.advance(5_000);
+
+  for (const state of urgent) {
+    notifier.noticeRefresh(state, 10_000);
+    await clock.advance(100);
+  }
+  await clock.advance(14_000);
+  expect(sent()).toEqual(['+ s3 missing, + s3 missing, + s3 missing']);
+
+  await clock.advance(1_000);
+  expect(sent().slice(1)).toEqual(['+ s3 snapshots']);
+  stop.abort();
+  await notifying;
+});
+
 const NO_SPACE = { ...ACCESS_DENIED, code: 'storage_no_space', since: ago(0) } as const;
 const S3_IS_FULL = { ...HEALTHY, jobs: { snapshot: exampleJob({ errors: { s3: NO_SPACE } }) } };
 const withMissing = (count: number) => ({

@@ -1,0 +1,67 @@
+// A snapshot that is overdue or missing must cause an alert within one interval. The notifier's regular checks
+// are too slow for that if the interval is short. This file finds the *urgent* alerts, which cannot wait for
+// those checks.
+//
+// The loop of a cluster refreshes its state four times per interval. An alert becomes urgent when all
+// refreshes have found its problem for a third of an interval. So it is sent at most three quarters of an
+// interval after the snapshot became overdue or went missing. Only refreshes count, never the time alone. On a
+// busy host, a state can be old, and the snapshot that it lacks might have arrived long ago.
+
+import { MINUTE_MS } from '../../base/units.ts';
+import { isOverdue } from '../../cluster/due.ts';
+import type { ClusterState } from '../../cluster/state/cluster-state.ts';
+import { visibleDestinations } from '../problems/reporter.ts';
+import { findAlerts, localKeyOf } from './cluster-alerts.ts';
+import type { Alert } from './message.ts';
+
+/** From this interval on, the regular checks are fast enough, even on a standby. */
+const LONG_INTERVAL_MS = 3 * MINUTE_MS;
+
+/** A shorter interval does not make alerts any faster, because an ordinary election would cause one. */
+const MIN_INTERVAL_MS = 10_000;
+
+/** An overdue or missing snapshot that the last refresh has found. */
+interface Finding {
+  /** When a refresh first found it, on the monotonic clock. */
+  readonly sinceMs: number;
+  readonly isUrgent: boolean;
+}
+
+export class UrgentAlerts {
+  /** The findings by the key of their cluster, and then by the local key of their alert. */
+  readonly #findings = new Map<string, ReadonlyMap<string, Finding>>();
+
+  has(alert: Alert): boolean {
+    return this.#findings.get(alert.key)?.get(localKeyOf(alert))?.isUrgent ?? false;
+  }
+
+  /** Records the state of a cluster after a refresh. Returns whether another alert has become urgent. */
+  update(state: ClusterState, intervalMs: number, monotonicMs: number): boolean {
+    const previous = this.#findings.get(state.key);
+    this.#findings.delete(state.key);
+    if (intervalMs >= LONG_INTERVAL_MS) return false;
+
+    const minDurationMs = Math.max(intervalMs, MIN_INTERVAL_MS) / 3;
+    const { all, toSend } = findAlerts(state, new Date(state.at), false);
+    const findings = new Map<string, Finding>();
+    for (const alert of all) {
+      if (alert.topic !== 'missing' && !isAboutOverdueSnapshot(alert, state)) continue;
+      const sinceMs = previous?.get(localKeyOf(alert))?.sinceMs ?? monotonicMs;
+      const isUrgent = toSend.includes(alert) && monotonicMs - sinceMs >= minDurationMs;
+      findings.set(localKeyOf(alert), { sinceMs, isUrgent });
+    }
+    this.#findings.set(state.key, findings);
+    return [...findings].some(([key, { isUrgent }]) => isUrgent && !previous?.get(key)?.isUrgent);
+  }
+}
+
+/** A failed run alone does not count, because its retry might still store the snapshot in time. */
+function isAboutOverdueSnapshot({ topic, destination }: Alert, state: ClusterState): boolean {
+  if (topic !== 'snapshots' && topic !== 'vault') return false;
+  // If a standby loses its leader, its own disk seems to lack snapshots, although it was not meant to get any.
+  const wasStandby = state.role === 'unknown' && state.leads_since === undefined;
+  return visibleDestinations(state)
+    .filter(({ name }) => destination === undefined || name === destination)
+    .filter(({ is_own }) => !(is_own && wasStandby))
+    .some((affected) => isOverdue(affected, new Date(state.at)));
+}

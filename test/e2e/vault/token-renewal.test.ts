@@ -1,89 +1,91 @@
-// Tests that the daemon keeps its token valid on a real Vault. The tests wait for a short TTL in real time.
+// Tests that the daemon keeps its token valid on a real Vault. No token comes close to its end in real time,
+// so a busy machine cannot let one expire.
 
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { describe, expect } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { MINUTE_MS } from '../../../src/base/units.ts';
+import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { createClusterFixture, destinationOf, startLoop } from '../../support/fixtures/cluster-fixture.ts';
 import {
   type StartedDaemon,
   sharedVault,
   snapshotsIn,
   startIdleDaemon,
 } from '../../support/fixtures/program-fixture.ts';
+import { openVaultClient, testSecret } from '../../support/fixtures/vault-client-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { itConcurrent } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { runProgram } from '../../support/program/program.ts';
 import { appRole, createToken } from '../../support/servers/vault/vault-data.ts';
 
-/** The daemon renews a token in the last third of its TTL. That must be long enough for a busy machine. */
-const TTL = '30s';
-
 const { vault, role } = await sharedVault();
 
 describe('the daemon', () => {
-  itConcurrent('renews the token from its AppRole login', async () => {
+  it('renews the token from its AppRole login', async () => {
     // The secret_id only works once, so a second login cannot hide a missing renewal.
-    const settings = { token_ttl: TTL, secret_id_num_uses: 1 };
-    const daemon = await startIdleDaemon(
-      vault.address,
-      await appRole(vault, { role: 'single-use', settings }),
-    );
+    const settings = { token_ttl: '1h', secret_id_num_uses: 1 };
+    const { roleId, secretId } = await appRole(vault, { role: 'single-use', settings });
+    const login = { addr: vault.address, role_id: testSecret(roleId), secret_id: testSecret(secretId) };
+    const clock = new FakeClock(new Date().toISOString());
+    const bucket = new MemoryStorage({ now: () => clock.now() });
+    const changes = { clock, vault: openVaultClient(login, { clock }), waitTimeoutMs: MINUTE_MS };
+    const { snapshots, stop } = startLoop(await createClusterFixture([destinationOf(bucket)], changes));
+    onTestFinished(stop);
 
-    await untilTtlHasPassed();
+    // The loop and the renewal of the token wait for the clock.
+    await clock.advance(90 * MINUTE_MS, 2);
+
+    expect((await snapshots.request()).stored).toHaveLength(1);
+    expect(await tokensOfRole('single-use')).toMatchObject([{ last_renewal_time: expect.any(Number) }]);
+  });
+
+  it('renews the token in token_path, uses a new one from there, and never revokes it', async () => {
+    const file = join(await scratchDirectory(), 'token');
+    // Less than a third of the token's TTL is left, so its renewal is due.
+    const firstToken = await createToken(vault, { ttl: '3h' });
+    await vault.write('auth/token/renew', { token: firstToken, increment: '30m' });
+    await writeFile(file, `${firstToken}\n`, { mode: 0o600 });
+    const login = { role_id: undefined, secret_id: undefined, token_path: file };
+    const daemon = await startIdleDaemon(vault.address, role, login);
+
+    await until('the renewal', async () => (await lookUp({ token: firstToken })).ttl > 2 * 3600);
     await requestSnapshot(daemon);
 
-    expect(await snapshotsIn(daemon.fixture.destination)).toHaveLength(2);
+    const secondToken = await createToken(vault);
+    await writeFile(file, `${secondToken}\n`);
+    await vault.write('auth/token/revoke', { token: firstToken });
+    await requestSnapshot(daemon);
+
+    expect(await snapshotsIn(daemon.fixture.destination)).toHaveLength(3);
+    daemon.program.signal('SIGTERM');
+    const { code, stderr } = await daemon.program.ended;
+    expect(code).toBe(0);
+    expect(await isValid(secondToken)).toBe(true);
+    expect(stderr).not.toContain(firstToken);
+    expect(stderr).not.toContain(secondToken);
   });
-
-  itConcurrent(
-    'renews the token in token_path, uses a new one from there, and never revokes it',
-    async () => {
-      const file = join(await scratchDirectory(), 'token');
-      const firstToken = await createToken(vault, { ttl: TTL });
-      await writeFile(file, `${firstToken}\n`, { mode: 0o600 });
-      const login = { role_id: undefined, secret_id: undefined, token_path: file };
-      const daemon = await renewUntilStarted(firstToken, startIdleDaemon(vault.address, role, login));
-
-      await untilTtlHasPassed();
-      await requestSnapshot(daemon);
-
-      const secondToken = await createToken(vault);
-      await writeFile(file, `${secondToken}\n`);
-      await vault.write('auth/token/revoke', { token: firstToken });
-      await requestSnapshot(daemon);
-
-      expect(await snapshotsIn(daemon.fixture.destination)).toHaveLength(3);
-      daemon.program.signal('SIGTERM');
-      const { code, stderr } = await daemon.program.ended;
-      expect(code).toBe(0);
-      expect(await isValid(secondToken)).toBe(true);
-      expect(stderr).not.toContain(firstToken);
-      expect(stderr).not.toContain(secondToken);
-    },
-  );
 });
 
-/** Keeps a token valid while the daemon starts, which can take longer than the TTL on a busy machine. */
-async function renewUntilStarted(token: string, starting: Promise<StartedDaemon>): Promise<StartedDaemon> {
-  let isSettled = false;
-  const markSettled = () => {
-    isSettled = true;
-  };
-  starting.then(markSettled, markSettled);
-  await until('the daemon to start', async () => {
-    await vault.write('auth/token/renew', { token });
-    return isSettled;
-  });
-  return await starting;
+interface TokenDetails {
+  /** The remaining time, in seconds. */
+  readonly ttl: number;
+  readonly meta: { readonly role_name?: string } | null;
 }
 
-/**
- * Waits until a new token has expired. By then, all older tokens with this TTL have expired, unless they were
- * renewed.
- */
-async function untilTtlHasPassed(): Promise<void> {
-  const token = await createToken(vault, { ttl: TTL });
-  await until('a token to expire', async () => !(await isValid(token)));
+async function lookUp(
+  query: { readonly token: string } | { readonly accessor: string },
+): Promise<TokenDetails> {
+  const path = 'token' in query ? 'auth/token/lookup' : 'auth/token/lookup-accessor';
+  return (await vault.write(path, query)).data as TokenDetails;
+}
+
+async function tokensOfRole(name: string): Promise<readonly TokenDetails[]> {
+  const { json } = await vault.request('GET', 'auth/token/accessors?list=true', undefined, vault.rootToken);
+  const { keys } = json.data as { readonly keys: readonly string[] };
+  const tokens = await Promise.all(keys.map((accessor) => lookUp({ accessor })));
+  return tokens.filter(({ meta }) => meta?.role_name === name);
 }
 
 async function isValid(token: string): Promise<boolean> {

@@ -32,7 +32,7 @@ it(
   async () => {
     const minio = await startMinio();
     onTestFinished(() => minio.stop());
-    const cluster = await startCluster(3);
+    const cluster = await startCluster(3, { hasElections: true });
     onTestFinished(() => cluster.remove());
     const role = await appRole(await cluster.leader());
     const settings = {

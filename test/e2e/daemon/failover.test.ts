@@ -1,5 +1,6 @@
 // Tests a failover on three real nodes. Each node has its own daemon, and all share one bucket.
 // `test/system/cluster/three-nodes.test.ts` adds more disruptions and checks every interval.
+// `test/integration/monitoring/alert-delay.test.ts` checks how soon the alerts are sent.
 
 import { expect, it, onTestFailed, onTestFinished } from 'vitest';
 import { takenAt } from '../../../src/snapshot/name.ts';
@@ -13,7 +14,7 @@ import { appRole } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 import { Bucket } from '../catalog/setup/bucket.ts';
 
-const INTERVAL_MS = 4_000;
+const INTERVAL_MS = 2_000;
 const RETAIN = 3;
 const SKIPPING = /Not running on leader node, skipping\./;
 
@@ -34,7 +35,7 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   expect(await bucket.snapshots()).toContain(snapshotsOf(daemonOf(firstLeader)).at(-1));
 
   // The new leader continues the schedule, and its retention also deletes the snapshots of the old one.
-  const { leader } = await cluster.killLeader();
+  const leader = await cluster.stepDown();
   const standby = standbys.find((node) => node !== leader)!;
   const afterFailover: string[] = [];
   while (afterFailover.length < RETAIN) afterFailover.push(await nextSnapshot(daemonOf(leader)));
@@ -46,12 +47,6 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   expect(await bucket.snapshots()).not.toContain(beforeFailover);
   expect(snapshotsOf(daemonOf(standby))).toEqual([]);
 
-  // The old leader comes back as a standby. Its daemon needs no restart.
-  await daemonOf(firstLeader).line(/Unable to determine leader instance/);
-  await firstLeader.start();
-  await firstLeader.unseal();
-  await daemonOf(firstLeader).line(SKIPPING);
-
   // The standbys notice that the daemon of the leader is gone.
   await stopDaemon(daemonOf(leader));
   await expect.poll(() => openAlertsOf(standby, webhook)).toContain('snapshots');
@@ -62,11 +57,23 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   await bucket.delete((await bucket.snapshots()).at(-2)!);
   daemons.set(leader, hosts.get(leader)!.startDaemon());
   await expect.poll(() => openAlertsOf(leader, webhook)).toContain('missing');
+
+  // The leader is killed. Either of the other nodes can win the election, and can lose the next one.
+  const countOtherSnapshots = () =>
+    [firstLeader, standby].flatMap((node) => snapshotsOf(daemonOf(node))).length;
+  const countBeforeKill = countOtherSnapshots();
+  await cluster.killLeader();
+  await expect.poll(countOtherSnapshots).toBeGreaterThan(countBeforeKill);
+
+  // The killed node comes back as a standby. Its daemon needs no restart.
+  await daemonOf(leader).line(/Unable to determine leader instance/);
+  await leader.start();
+  await leader.unseal();
+  await daemonOf(leader).line(SKIPPING);
 });
 
 async function createFixture() {
-  // With Raft's default timeouts, a busy machine would cause elections that the test does not expect.
-  const cluster = await startCluster(3, { performanceMultiplier: 3 });
+  const cluster = await startCluster(3);
   onTestFinished(() => cluster.remove());
   const { roleId, secretId } = await appRole(await cluster.leader());
   const bucket = await Bucket.create(s3);

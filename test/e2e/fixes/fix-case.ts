@@ -66,7 +66,7 @@ async function startServers(): Promise<FixServers> {
   afterAll(async () => {
     await (await cluster)?.remove();
   });
-  return { vault, s3, cluster: () => (cluster ??= startCluster(2, { performanceMultiplier: 10 })) };
+  return { vault, s3, cluster: () => (cluster ??= startCluster(2)) };
 }
 
 /** An alert about undeliverable alerts cannot reach the webhook. It only appears in the status. */

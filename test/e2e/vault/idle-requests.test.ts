@@ -33,8 +33,7 @@ const WAITING_TASKS = 6;
 const MEASURED_MS = 2 * HOUR_MS;
 
 it('sends at most 15,000 requests a day from three idle nodes with a canary', async () => {
-  // With longer Raft timeouts, a busy machine causes no election.
-  const cluster = await startCluster(3, { performanceMultiplier: 5 });
+  const cluster = await startCluster(3);
   onTestFinished(() => cluster.remove());
   const leader = await cluster.leader();
   await leader.write('sys/mounts/secret', { type: 'kv', options: { version: '2' } });

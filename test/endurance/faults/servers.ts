@@ -51,7 +51,10 @@ export class TestVault {
   }
 
   static async start(name: VaultName): Promise<TestVault> {
-    const cluster = name === 'cluster' ? await startCluster(2) : new VaultCluster([await startVault()]);
+    const cluster =
+      name === 'cluster'
+        ? await startCluster(2, { hasElections: true })
+        : new VaultCluster([await startVault()]);
     const leader = await cluster.leader();
     await fillVault(leader, SNAPSHOT_BYTES);
     const role = await appRole(leader);

@@ -18,7 +18,7 @@ import { startCluster, type VaultCluster } from '../../support/servers/vault/clu
 import { appRole } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 
-const INTERVAL_MS = 8_000;
+const INTERVAL_MS = 10_000;
 const MAX_ALERT_DELAY_MS = 120_000;
 
 /** A time when no snapshots could be taken. */
@@ -141,7 +141,10 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
     },
   });
 
-  // The leader hangs, and another node takes over.
+  // The leader hangs, and another node takes over. That has to happen before a snapshot is overdue, so it begins
+  // right after a snapshot.
+  await cluster.allowElections();
+  await waitForSnapshots(minio, Date.now(), 1);
   await disrupt({
     isOutage: true,
     async begin() {

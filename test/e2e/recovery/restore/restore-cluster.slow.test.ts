@@ -19,8 +19,7 @@ import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binarie
 import { startCluster, type VaultCluster } from '../../../support/servers/vault/cluster.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
-// On a busy machine, the leader must not step down during a restore.
-const CLUSTER_OPTIONS = { shares: 3, threshold: 2, performanceMultiplier: 4 };
+const CLUSTER_OPTIONS = { shares: 3, threshold: 2 };
 
 it('"restore" changes nothing if the version is too old or a node is not healthy', async () => {
   const cluster = await startCluster(3, CLUSTER_OPTIONS);
@@ -131,6 +130,7 @@ describe('restore with a three-node cluster', () => {
   });
 
   it('reports the correct result if the leader crashes right after the upload', async () => {
+    await cluster.allowElections();
     const crashAfterUpload = async (exchange: Exchange) => {
       await exchange.forward();
       await leader.kill();

@@ -8,10 +8,7 @@ import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { startCluster } from '../../../support/servers/vault/cluster.ts';
 
 it('stops a recovery if the leader changes, and then recovers the engine on all nodes', async () => {
-  const cluster = await startCluster(3, {
-    extraConfig: 'raw_storage_endpoint = true',
-    performanceMultiplier: 3,
-  });
+  const cluster = await startCluster(3, { extraConfig: 'raw_storage_endpoint = true' });
   onTestFinished(() => cluster.remove());
   const firstLeader = await cluster.leader();
   const { rootToken } = cluster;
@@ -40,7 +37,7 @@ it('stops a recovery if the leader changes, and then recovers the engine on all 
 });
 
 it('recovers an engine right after a step-down, if only the standbys have sys/raw', async () => {
-  const cluster = await startCluster(3, { performanceMultiplier: 3 });
+  const cluster = await startCluster(3);
   onTestFinished(() => cluster.remove());
   const firstLeader = await cluster.leader();
   await firstLeader.write('sys/mounts/ssh', { type: 'ssh' });

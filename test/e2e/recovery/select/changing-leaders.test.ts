@@ -16,7 +16,7 @@ import { startCluster, type VaultCluster } from '../../../support/servers/vault/
 let cluster: VaultCluster;
 
 beforeAll(async () => {
-  cluster = await startCluster(3, { performanceMultiplier: 3 });
+  cluster = await startCluster(3);
   for (const mount of ['app', 'shop'])
     await (await cluster.leader()).write(`sys/mounts/${mount}`, { type: 'kv' });
 });
@@ -58,7 +58,7 @@ it('names the node that led in between, instead of recovering an outdated value'
 
   const confirmFlags = ['--yes', '--confirm', await clusterNameOf(await cluster.leader())];
   const unnamed = await recover(withoutCanary, ['app/db', ...confirmFlags]);
-  const mightHaveLed = /might be outdated: another node \(one of node-1, node-2, node-3\) might have led/;
+  const mightHaveLed = /might be outdated: another node \(one of node-2, node-1, node-3\) might have led/;
   expect(unnamed).toMatchObject({ code: 5, problems: [{ message: expect.stringMatching(mightHaveLed) }] });
   expect(await recover(firstHost, ['app/db'], async () => 'n')).toMatchObject({
     code: 5,

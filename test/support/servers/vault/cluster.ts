@@ -1,3 +1,7 @@
+// Raft elects a new leader whenever a node is slow to respond, which happens on a busy machine. So the nodes of
+// these clusters have timeouts of a minute, and the leader only changes if a test asks for that. A step-down is
+// still quick, because the leader hands over its role.
+
 import { readFileSync } from 'node:fs';
 import type { ServerTls } from '../../helpers/certificates.ts';
 import { until } from '../../helpers/wait.ts';
@@ -5,12 +9,22 @@ import { isLeader, removeVault, startEmptyVault, startVault, type VaultOptions }
 import type { VaultNode } from './vault-node.ts';
 
 export interface ClusterOptions
-  extends Pick<VaultOptions, 'shares' | 'threshold' | 'performanceMultiplier' | 'extraConfig' | 'binary'> {
+  extends Pick<VaultOptions, 'shares' | 'threshold' | 'extraConfig' | 'binary'> {
   /** The certificate must contain the addresses of all nodes: 127.0.0.2, 127.0.0.3 and so on. */
   readonly tls?: ServerTls;
   /** Whether the first node runs autopilot. Without it, the other nodes can vote as soon as they join. */
   readonly leaderHasAutopilot?: boolean;
+  /**
+   * Whether all nodes have short timeouts from the start, for a test that crashes them again and again. The test
+   * must then expect an election at any time.
+   */
+  readonly hasElections?: boolean;
 }
+
+/** With this value for raft's `performance_multiplier`, a leader can be unresponsive for half a minute. */
+const LONG_TIMEOUTS = 60;
+/** With this value, the standbys elect a new leader after two to four seconds. */
+const SHORT_TIMEOUTS = 2;
 
 /** A raft cluster. Each node has its own loopback address, from 127.0.0.2. */
 export class VaultCluster {
@@ -49,10 +63,20 @@ export class VaultCluster {
   }
 
   /**
-   * Kills the leader, and resolves when there is a new one. `killed.start()` and `killed.unseal()` bring the
-   * old one back.
+   * Restarts the standbys with short timeouts, so that they soon replace a leader that crashes or hangs. From
+   * then on, the test must expect an election among them at any time.
+   */
+  async allowElections(): Promise<void> {
+    for (const node of await this.followers())
+      if (node.settings.performanceMultiplier === LONG_TIMEOUTS) await restartWith(node, SHORT_TIMEOUTS);
+  }
+
+  /**
+   * Allows elections, kills the leader, and resolves when there is a new one. `killed.start()` and
+   * `killed.unseal()` bring the old one back.
    */
   async killLeader(): Promise<{ readonly killed: VaultNode; readonly leader: VaultNode }> {
+    await this.allowElections();
     const killed = await this.leader();
     await killed.kill();
     return { killed, leader: await this.leader(killed) };
@@ -65,34 +89,56 @@ export class VaultCluster {
 
 /** Starts a cluster, and waits until all nodes are unsealed and can vote. The first node is the leader. */
 export async function startCluster(size = 3, options: ClusterOptions = {}): Promise<VaultCluster> {
-  const { leaderHasAutopilot: hasAutopilot = size > 1 } = options;
-  const first = await startVault({ ...options, hasAutopilot, ip: '127.0.0.2', nodeId: 'node-1' });
-  const nodes = [first];
+  const { leaderHasAutopilot = size > 1, hasElections = false, tls } = options;
+  const optionsOf = (number: number) => ({
+    ...options,
+    hasAutopilot: number > 1 || leaderHasAutopilot,
+    ip: `127.0.0.${number + 1}`,
+    nodeId: `node-${number}`,
+    performanceMultiplier: hasElections ? SHORT_TIMEOUTS : LONG_TIMEOUTS,
+  });
+  // With long timeouts, the very first election would take a minute. So the second node founds the cluster with
+  // the shortest timeouts, hands over to the first node, and restarts. A single node never loses its role.
+  const founder = await startVault({ ...optionsOf(Math.min(size, 2)), performanceMultiplier: 1 });
+  const nodes = [founder];
+  const cluster = new VaultCluster(nodes);
+  if (size === 1) return cluster;
   try {
     // By default, a new node can only vote after ten seconds, and a node that lags by a thousand entries is
     // unhealthy, which tests reach quickly.
-    if (hasAutopilot)
-      await first.write('sys/storage/raft/autopilot/configuration', {
-        server_stabilization_time: '1s',
-        max_trailing_logs: 100_000,
-      });
-    for (let number = 2; number <= size; number++) {
-      const node = await startEmptyVault({
-        ...options,
-        hasAutopilot: true,
-        ip: `127.0.0.${number + 1}`,
-        nodeId: `node-${number}`,
-      });
-      nodes.push(node);
-      await join(node, first, options.tls);
+    await founder.write('sys/storage/raft/autopilot/configuration', {
+      server_stabilization_time: '1s',
+      max_trailing_logs: 100_000,
+    });
+    const first = await startEmptyVault(optionsOf(1));
+    nodes.unshift(first);
+    await join(first, founder, tls);
+    await founder.until('a second voter', async () => (await healthyVoters(founder)) === 2);
+    // On a busy machine, a handover can run into the founder's timeout. The founder then leads again.
+    while ((await cluster.leader()) === founder) {
+      await founder.write('sys/step-down');
+      await founder.until('the step-down', async () => !(await isLeader(founder)));
     }
-    if (hasAutopilot)
+    await restartWith(founder, optionsOf(2).performanceMultiplier);
+    for (let number = 3; number <= size; number++) {
+      const node = await startEmptyVault(optionsOf(number));
+      nodes.push(node);
+      await join(node, first, tls);
+    }
+    if (leaderHasAutopilot)
       await first.until(`${size} healthy voters`, async () => (await healthyVoters(first)) === size);
-    return new VaultCluster(nodes);
+    return cluster;
   } catch (error) {
-    await new VaultCluster(nodes).remove();
+    await cluster.remove();
     throw error;
   }
+}
+
+async function restartWith(node: VaultNode, performanceMultiplier: number): Promise<void> {
+  await node.kill();
+  Object.assign(node.settings, { performanceMultiplier });
+  await node.start();
+  await node.unseal();
 }
 
 async function join(node: VaultNode, leader: VaultNode, tls: ServerTls | undefined): Promise<void> {
@@ -108,7 +154,10 @@ async function join(node: VaultNode, leader: VaultNode, tls: ServerTls | undefin
   });
   if (json.joined !== true) throw new Error(`${node.settings.nodeId} could not join: ${text}`);
   node.adopt(leader);
-  await node.unseal();
+  // This does not use `unseal`, which waits for a node without autopilot to become the leader.
+  for (const key of node.keys.slice(0, node.threshold)) await node.write('sys/unseal', { key });
+  const knowsLeader = async () => Boolean((await node.request('GET', 'sys/leader')).json.leader_address);
+  await node.until(`${node.settings.nodeId} to know the leader`, knowsLeader);
 }
 
 /** Counts the voters that the leader considers healthy. */

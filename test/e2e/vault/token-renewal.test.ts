@@ -30,7 +30,7 @@ describe('the daemon', () => {
     const login = { addr: vault.address, role_id: testSecret(roleId), secret_id: testSecret(secretId) };
     const clock = new FakeClock(new Date().toISOString());
     const bucket = new MemoryStorage({ now: () => clock.now() });
-    const changes = { clock, vault: openVaultClient(login, { clock }), waitTimeoutMs: MINUTE_MS };
+    const changes = { clock, vault: openVaultClient(login, { clock }) };
     const { snapshots, stop } = startLoop(await createClusterFixture([destinationOf(bucket)], changes));
     onTestFinished(stop);
 

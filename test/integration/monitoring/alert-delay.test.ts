@@ -8,7 +8,6 @@ import { MINUTE_MS } from '../../../src/base/units.ts';
 import type { Cluster } from '../../../src/cluster/cluster.ts';
 import { snapshotJob } from '../../../src/cluster/jobs/snapshot-job.ts';
 import { load } from '../../../src/configuration/load.ts';
-import { DEFAULT_PARTS } from '../../../src/daemon/cluster-runner.ts';
 import { runDaemon } from '../../../src/daemon/daemon.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { type AlertTarget, Notifier } from '../../../src/monitoring/alerts/notifier.ts';
@@ -91,18 +90,13 @@ describe('an alert within one interval', () => {
     };
     await writeFile(path, JSON.stringify(settings), { mode: 0o600 });
     const clock = new FakeClock();
-    const host = new FakeHost({});
-    const openCluster: typeof DEFAULT_PARTS.openCluster = (configuration, options) => {
-      const opened = DEFAULT_PARTS.openCluster(configuration, options);
-      return { ...opened, cluster: { ...opened.cluster, clock } };
-    };
+    const host = new FakeHost({ clock });
     const stop = new AbortController();
     const ended = runDaemon(
       {
         host,
         path,
         isWatcher: true,
-        parts: { ...DEFAULT_PARTS, clock, openCluster },
         load: (running) => load({ path, env: {}, kinds: DRIVERS, running, isForRuns: false }),
       },
       { stop: stop.signal, abort: stop.signal, onHangup: () => undefined },
@@ -250,7 +244,7 @@ function createFixture(
   /** Starts the loop and the notifier of a node, which is named after its first role. */
   const startNode = async (node: 'leader' | 'standby' | 'watcher', { hasSlowRuns = false } = {}) => {
     const destination = destinationOf(bucket, { rule: { kind: 'interval', everyMs: intervalMs } });
-    const changes = { clock, node, canary, waitTimeoutMs: MINUTE_MS };
+    const changes = { clock, node, canary };
     const fixture = await createClusterFixture(
       [destination],
       node === 'watcher' ? { ...changes, vault: undefined } : changes,

@@ -21,7 +21,7 @@ export interface VaultNodeSettings {
    * Raft's `performance_multiplier`. With a higher value, a slow leader keeps its role longer, and elections
    * take longer.
    */
-  readonly performanceMultiplier?: number | undefined;
+  readonly performanceMultiplier?: number | bigint | undefined;
   /** How often autopilot updates its state. The default is `1s`. */
   readonly autopilotUpdateInterval?: string | undefined;
   /** HCL that is added to the `listener` block. */
@@ -231,7 +231,7 @@ cluster_addr = "${this.clusterAddress}"
 storage "raft" {
   path = "${dir}"
   node_id = "${nodeId}"
-  performance_multiplier = ${performanceMultiplier}
+  performance_multiplier = "${performanceMultiplier}"
   autopilot_update_interval = "${autopilotUpdateInterval}"
   autopilot_reconcile_interval = "2s"
 }

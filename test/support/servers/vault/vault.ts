@@ -11,6 +11,14 @@ import { freePorts } from '../../helpers/ports.ts';
 import { serverBinary, TESTED_SERVER } from '../install/binaries.ts';
 import { VaultNode } from './vault-node.ts';
 
+/**
+ * A `performance_multiplier` that divides raft's timeouts by five. With 1, which is the lowest ordinary value,
+ * `sys/init` waits one to two seconds before its election. The servers only accept integers, but they multiply
+ * in 64 bits, where this number times one second overflows to exactly 200 ms. A single node keeps its role
+ * however slow it is, but never use this for a node that others join.
+ */
+const ONE_FIFTH = (2n ** 58n + 1n) / 5n;
+
 export interface VaultOptions {
   /** The loopback address of the node. The default is 127.0.0.1. */
   readonly ip?: string;
@@ -21,7 +29,7 @@ export interface VaultOptions {
   readonly shares?: number;
   readonly threshold?: number;
   /** Raft's `performance_multiplier`. With a higher value, a slow leader keeps its role longer. */
-  readonly performanceMultiplier?: number;
+  readonly performanceMultiplier?: number | bigint;
   /**
    * Autopilot tracks the health of the nodes, and lets a new node vote once it is stable. It is off by
    * default, because Vault 1.21 can deadlock if autopilot runs during a restore.
@@ -73,9 +81,12 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
   return node;
 }
 
-/** Starts a single node, initializes it and unseals it. Remove it with `removeVault`. */
+/**
+ * Starts a single node, initializes it and unseals it. Remove it with `removeVault`. If other nodes will join
+ * it, set `performanceMultiplier`.
+ */
 export async function startVault(options: VaultOptions = {}): Promise<VaultNode> {
-  const node = await startEmptyVault(options);
+  const node = await startEmptyVault({ performanceMultiplier: ONE_FIFTH, ...options });
   try {
     const { shares = 1, threshold = shares } = options;
     await node.init(shares, threshold);

@@ -2,7 +2,6 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Authority } from '../../support/helpers/certificates.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { removeVault, startEmptyVault, startVault } from '../../support/servers/vault/vault.ts';
 import { createToken } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
@@ -42,7 +41,10 @@ export async function startAutoUnsealed(extraConfig = ''): Promise<AutoUnsealed>
   const source = await startEmptyVault({ nodeId: 'first', extraConfig: `${seal}\n${extraConfig}` });
   const { json } = await source.request('PUT', 'sys/init', { recovery_shares: 3, recovery_threshold: 2 });
   source.rootToken = json.root_token as string;
-  await until('the source to serve', async () => (await source.request('GET', 'sys/health')).status === 200);
+  await source.until(
+    'the source to serve',
+    async () => (await source.request('GET', 'sys/health')).status === 200,
+  );
   return {
     kms,
     source,

@@ -25,11 +25,11 @@ import type { Status } from '../../support/fixtures/example-states.ts';
 import { ok, refused, SEAL_STATUS } from '../../support/fixtures/vault-client-fixture.ts';
 import { freePorts } from '../../support/helpers/ports.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
-import { hourlyButNotNow, until } from '../../support/helpers/wait.ts';
+import { hourlyButNotNow } from '../../support/helpers/wait.ts';
 
 /** Starts a daemon that runs until the end of the test. With the argument `watch`, it starts a watcher. */
 function startDaemonCommand(fixture: CliFixture, ...argv: readonly string[]) {
-  const { host, ended } = fixture.start(argv);
+  const { host, ended, until } = fixture.start(argv);
   let searchStart = 0;
   onTestFinished(async () => {
     // The second signal aborts a run that is still in progress.
@@ -39,12 +39,13 @@ function startDaemonCommand(fixture: CliFixture, ...argv: readonly string[]) {
   });
   /** Waits until this text is logged. Each call only searches the log after the previous match. */
   const untilLogged = async (text: string) => {
-    await until(`"${text}" in\n${host.stderr}`, async () => host.stderr.indexOf(text, searchStart) >= 0);
+    await until(`"${text}" in the log`, async () => host.stderr.indexOf(text, searchStart) >= 0);
     searchStart = host.stderr.indexOf(text, searchStart) + text.length;
   };
   return {
     host,
     ended,
+    until,
     untilLogged,
     async reload(): Promise<void> {
       host.send('SIGHUP');
@@ -75,7 +76,8 @@ async function startFleet(vault: { readonly address: string }, keysOf = (_name: 
     fixture.configureCluster(name, { addr: `${vault.address}/${name}`, ...keys });
   for (const name of ['one', 'two']) await configureCluster(name);
   const daemon = startDaemonCommand(fixture);
-  for (const name of ['one', 'two']) await until(name, async () => (await fixture.stored(name)).length > 0);
+  for (const name of ['one', 'two'])
+    await daemon.until(name, async () => (await fixture.stored(name)).length > 0);
   return {
     fixture,
     configureCluster,
@@ -85,7 +87,7 @@ async function startFleet(vault: { readonly address: string }, keysOf = (_name: 
 }
 
 it('takes snapshots at startup, on SIGUSR1 and on request, and reports its status', async () => {
-  const { fixture, host, ended, untilLogged } = await startDaemonWithVault({}, ['a', 'b']);
+  const { fixture, host, ended, untilLogged, until } = await startDaemonWithVault({}, ['a', 'b']);
   host.send('SIGUSR1');
   await untilLogged('run done');
 
@@ -152,7 +154,7 @@ it('keeps the last snapshot before a mass deletion until you accept it, on any h
   });
   // The fake Vault's snapshots have only one entry, so the next snapshot looks like a mass deletion.
   await fixture.put(2, { manifest: { records: { '00000000-0000-0000-0000-000000000000': 50 } } });
-  const { host, untilLogged } = startDaemonCommand(fixture);
+  const { host, untilLogged, until } = startDaemonCommand(fixture);
   await untilLogged('run done');
   await until('the alert', async () =>
     (await fixture.call(['status'])).stdout.includes('lost 49 of 50 storage entries'),
@@ -169,7 +171,7 @@ it('keeps the last snapshot before a mass deletion until you accept it, on any h
 });
 
 it('reports damage and replaces the snapshot as soon as "verify" has found it', async () => {
-  const { fixture, untilLogged } = await startDaemonWithVault();
+  const { fixture, untilLogged, until } = await startDaemonWithVault();
   await until(
     'the catalog',
     async () => globSync(join(fixture.folderOf('local'), 'manifests/catalog-*')).length > 0,
@@ -222,7 +224,7 @@ it('shows in its status that another program uses the port for metrics', async (
   // The fake Vault already listens on this address.
   const address = vault.address.replace('http://', '');
   const fixture = await createCliFixture({ settings: { addr: vault.address, listen: { address } } });
-  const { host, untilLogged } = startDaemonCommand(fixture);
+  const { host, untilLogged, until } = startDaemonCommand(fixture);
   await untilLogged('run done');
   const status = () => runJson(fixture, 'status');
   const { problems } = await until('the problem', async () => {
@@ -278,7 +280,7 @@ it('queues a request during a run, keeps it across a reload and answers it on sh
 it('runs as a watcher that reports its status, accepts missing snapshots and reloads', async () => {
   const fixture = await createCliFixture({ destinations: ['a'] });
   for (const hours of [0.1, 1, 2]) await fixture.put(hours);
-  const { host, ended, reload } = startDaemonCommand(fixture, 'watch');
+  const { host, ended, reload, until } = startDaemonCommand(fixture, 'watch');
   await until('the first check', async () => (await runJson(fixture, 'status')).rows[0]?.snapshots === 3);
 
   await rm(join(fixture.folderOf('a'), (await fixture.stored('a'))[0]!));
@@ -390,7 +392,7 @@ it('retries a failed snapshot right after a reload, and takes no other', async (
 });
 
 it('keeps the old configuration if a reload fails', async () => {
-  const { fixture, host, untilLogged, reload } = await startDaemonWithVault();
+  const { fixture, host, untilLogged, reload, until } = await startDaemonWithVault();
   await fixture.configure({ retain: 'many' });
   host.send('SIGHUP');
   await untilLogged('event=config_rejected');
@@ -423,7 +425,7 @@ it('takes the snapshots of two clusters at the same time, each into its own dire
     await fixture.configureCluster(name, { addr: vault.address });
   }
 
-  startDaemonCommand(fixture);
+  const { until } = startDaemonCommand(fixture);
 
   // Neither Vault responds before both have received their request.
   for (const { asked } of downloads) await asked;
@@ -434,7 +436,7 @@ it('takes the snapshots of two clusters at the same time, each into its own dire
 it('follows the schedule of each cluster, whether it is an interval or a cron expression', async () => {
   // The main file has another minute, which is half an hour away.
   const minute = (new Date().getUTCMinutes() + 20) % 60;
-  const { fixture } = await startFleet(await startFakeLeader(), (name) => ({
+  const { fixture, until } = await startFleet(await startFakeLeader(), (name) => ({
     frequency: name === 'one' ? '1s' : `${minute} * * * *`,
   }));
 
@@ -446,7 +448,7 @@ it('follows the schedule of each cluster, whether it is an interval or a cron ex
 });
 
 it('adds, changes and removes clusters while it is running', async () => {
-  const { fixture, configureCluster, fileOfClusterOne, host, reload } = await startFleet(
+  const { fixture, configureCluster, fileOfClusterOne, host, reload, until } = await startFleet(
     await startFakeLeader(),
   );
   await rm(fileOfClusterOne);
@@ -478,7 +480,7 @@ it('pauses retention if it starts with an invalid interval, and rejects one in a
     settings: { addr: (await startFakeLeader()).address, retain: 1, frequency: 'daily' },
   });
   for (const hours of [72, 48, 24]) await fixture.put(hours);
-  const { host, untilLogged, reload } = startDaemonCommand(fixture);
+  const { host, untilLogged, reload, until } = startDaemonCommand(fixture);
   await untilLogged('event=retention_paused');
   expect(await fixture.stored()).toHaveLength(4);
   expect((await fixture.call(['prune'])).stdout).toContain('"frequency" is invalid');
@@ -505,7 +507,7 @@ it('names the clusters with an invalid interval and the interval in use', async 
     local_storage,
   });
 
-  startDaemonCommand(fixture);
+  const { until } = startDaemonCommand(fixture);
   for (const name of ['one', 'two']) await until(name, async () => (await fixture.stored(name)).length > 0);
   for (const command of ['status', 'check']) {
     const { code, problems } = await runJson(fixture, command);
@@ -531,7 +533,7 @@ it('names the clusters with an invalid interval and the interval in use', async 
 
 it('keeps protecting a cluster whose file is invalid and notifies its heartbeat service', async () => {
   const web = await WebReceiver.start();
-  const { fixture, fileOfClusterOne, host, ended, reload } = await startFleet(
+  const { fixture, fileOfClusterOne, host, ended, reload, until } = await startFleet(
     await startFakeLeader(),
     (name) => ({
       // The cluster's name differs from the name of its file.
@@ -565,7 +567,10 @@ it('resumes the snapshots of a cluster that is removed and added back before its
     'auth/token/revoke-self': { status: 204 },
   });
   const credentials = { token: undefined, role_id: 'some-role', secret_id: SECRET };
-  const { fixture, configureCluster, fileOfClusterOne, reload } = await startFleet(vault, () => credentials);
+  const { fixture, configureCluster, fileOfClusterOne, reload, until } = await startFleet(
+    vault,
+    () => credentials,
+  );
 
   const { asked, release } = vault.hold('auth/token/revoke-self');
   await rm(fileOfClusterOne);
@@ -587,7 +592,7 @@ it('stops the last snapshot of a removed cluster when the cluster is added again
   const add = (name: string) => fixture.configureCluster(name, { addr: `${vault.address}/${name}` });
   const { asked } = vault.hold('sys/storage/raft/snapshot');
   await add('one');
-  const { host, untilLogged, reload } = startDaemonCommand(fixture);
+  const { host, untilLogged, reload, until } = startDaemonCommand(fixture);
   await asked;
 
   await rm(join(fixture.home, 'clusters', 'one.json'));

@@ -22,15 +22,15 @@ const SNAPSHOT_PATH = 'sys/storage/raft/snapshot';
 
 /** Starts a daemon or a watcher, and waits until it has checked its destinations. */
 async function startCheckedDaemon(fixture: CliFixture, ...argv: readonly string[]) {
-  const { host, ended } = fixture.start(argv);
+  const daemon = fixture.start(argv);
   onTestFinished(async () => {
     // The second signal aborts a run that is still in progress.
-    host.send('SIGTERM');
-    host.send('SIGTERM');
-    await ended;
+    daemon.host.send('SIGTERM');
+    daemon.host.send('SIGTERM');
+    await daemon.ended;
   });
-  await until('the first check', async () => (await runJson(fixture, 'status')).rows.length > 0);
-  return host;
+  await daemon.until('the first check', async () => (await runJson(fixture, 'status')).rows.length > 0);
+  return daemon;
 }
 
 /** Starts a daemon on a leader, and waits for its first snapshot. */
@@ -38,8 +38,8 @@ async function startLeader() {
   const vault = await startFakeLeader();
   const fixture = await createCliFixture({ settings: { addr: vault.address } });
   const daemon = await startCheckedDaemon(fixture);
-  await until('the first snapshot', async () => daemon.stderr.includes('run done'));
-  return { fixture, daemon };
+  await daemon.until('the first snapshot', async () => daemon.host.stderr.includes('run done'));
+  return { fixture, daemon: daemon.host };
 }
 
 const stateFilesIn = ({ home }: CliFixture) => globSync(join(home, 'state', 'state-*.json'));

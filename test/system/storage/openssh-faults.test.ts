@@ -12,7 +12,6 @@ import { SnapshotError } from '../../../src/errors.ts';
 import { NOBODY, ServerChild } from '../../support/helpers/child.ts';
 import { mountSmallDisk, scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
-import { until } from '../../support/helpers/wait.ts';
 import { UploadGate } from '../../support/proxies/upload-gate.ts';
 import { type SftpServer, startOpenSsh, startRclone } from '../../support/servers/storage/file-servers.ts';
 import { sftpDestination } from '../../support/storage/file-server-contract.ts';
@@ -158,7 +157,7 @@ it('logs in with a key from an SSH agent', async () => {
     promisify(execFile)('ssh-add', ['-q', server.privateKey], {
       env: { ...process.env, SSH_AUTH_SOCK: socket },
     });
-  await until('the ssh-agent', () =>
+  await agent.until('the ssh-agent', () =>
     addKey().then(
       () => true,
       () => false,

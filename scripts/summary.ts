@@ -1,5 +1,5 @@
 import type { Reporter, SerializedError, TestCase, TestModule, TestSuite } from 'vitest/node';
-import { countStarts, formatStarts } from '../test/support/helpers/start-counter.ts';
+import { countStarts, formatStarts } from '../test/support/start-counter.ts';
 
 export interface Failure {
   readonly name: string;

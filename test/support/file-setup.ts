@@ -1,7 +1,7 @@
 // Vitest runs this file before each test file, in the worker.
 
 import { afterAll } from 'vitest';
-import { countStarts } from './helpers/start-counter.ts';
+import { countStarts } from './start-counter.ts';
 
 const stopCounting = countStarts();
 // biome-ignore lint/correctness/noEmptyPattern: vitest requires that the first parameter is destructured.

@@ -4,7 +4,7 @@ import { rmSync } from 'node:fs';
 import { chmod, mkdtemp } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { offerSharedServers } from './servers/storage/shared-servers.ts';
+import { offerSharedServers } from './servers/shared-servers.ts';
 
 /** Prepares a run, and returns the function that stops its servers. */
 export async function setup(): Promise<() => Promise<void>> {

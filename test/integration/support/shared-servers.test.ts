@@ -17,7 +17,7 @@ async function startRun(script: string, env: NodeJS.ProcessEnv = {}) {
   const directory = await scratchDirectory();
   const source = `import { readdirSync } from 'node:fs';
 import { setup } from '${SUPPORT}/global-setup.ts';
-import { sharedEndpoint } from '${SUPPORT}/servers/storage/shared-servers.ts';
+import { sharedEndpoint } from '${SUPPORT}/servers/shared-servers.ts';
 const tearDown = await setup();
 ${script}`;
   const child = spawn(...dyingWithParent(process.execPath, ['--input-type=module', '--eval', source]), {

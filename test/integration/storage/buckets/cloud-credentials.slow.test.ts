@@ -19,13 +19,13 @@ import { Authority } from '../../../support/helpers/certificates.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import type { StartedServer } from '../../../support/servers/shared-servers.ts';
 import {
   AZURITE_ACCOUNT,
   AZURITE_KEY,
   type Azurite,
   startAzurite,
 } from '../../../support/servers/storage/azurite.ts';
-import type { StartedServer } from '../../../support/servers/storage/shared-servers.ts';
 import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
 import { contentOf, KEY, keysOf, put } from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';

@@ -3,12 +3,12 @@
 import { CreateMultipartUploadCommand, ListMultipartUploadsCommand } from '@aws-sdk/client-s3';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
+import type { StartedServer } from '../../../support/servers/shared-servers.ts';
 import { startCeph } from '../../../support/servers/storage/ceph.ts';
 import { startGarage } from '../../../support/servers/storage/garage.ts';
 import { startMinio } from '../../../support/servers/storage/minio.ts';
 import { adminClient, makeBucket, type S3Access } from '../../../support/servers/storage/s3-server.ts';
 import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
-import type { StartedServer } from '../../../support/servers/storage/shared-servers.ts';
 import { newBucket, openBucket, s3Destination } from '../../../support/storage/buckets.ts';
 import { describeBucket } from '../../../support/storage/contract.ts';
 import { openStorage } from '../../../support/storage/open-storage.ts';

@@ -13,7 +13,7 @@ import {
 import type { ServerTls } from '../../helpers/certificates.ts';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts, isListening } from '../../helpers/ports.ts';
-import { type StartedServer, sharedEndpoint } from './shared-servers.ts';
+import { type StartedServer, sharedEndpoint } from '../shared-servers.ts';
 
 /** The public account of the emulator. Its key is in the documentation of Azurite. */
 export const AZURITE_ACCOUNT = 'devstoreaccount1';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
 import { FAKE_GCS, serverBinary } from '../install/binaries.ts';
-import { type StartedServer, sharedEndpoint } from './shared-servers.ts';
+import { type StartedServer, sharedEndpoint } from '../shared-servers.ts';
 
 interface BucketOptions {
   readonly hasVersions?: boolean;

@@ -1,7 +1,7 @@
 // This folder runs real storage servers and emulators on loopback. This file has what the S3 servers share:
 // SeaweedFS, MinIO, Garage and Ceph. The other files start servers for Azure, Google Cloud Storage, SFTP,
 // FTPS and AWS Secrets Manager (moto), or create repositories for restic and rustic.
-// shared-servers.ts lets all tests of a run use the same SeaweedFS, Azurite and fake-gcs-server.
+// ../shared-servers.ts lets all tests of a run use the same SeaweedFS, Azurite and fake-gcs-server.
 
 import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3';
 import type { ServerTls } from '../../helpers/certificates.ts';

@@ -5,8 +5,8 @@ import { ServerChild } from '../../helpers/child.ts';
 import { freePorts } from '../../helpers/ports.ts';
 import { sendRequest } from '../../helpers/send-request.ts';
 import { SEAWEEDFS, serverBinary } from '../install/binaries.ts';
+import { type StartedServer, sharedEndpoint } from '../shared-servers.ts';
 import { type S3Access, untilServing } from './s3-server.ts';
-import { type StartedServer, sharedEndpoint } from './shared-servers.ts';
 
 const ACCOUNT = { accessKeyId: 'test-access-key', secretAccessKey: 'test-secret-key-of-seaweedfs' };
 

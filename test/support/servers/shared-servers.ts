@@ -3,7 +3,7 @@
 // run even if it is killed. A worker asks the main process for a server over HTTP. The first request starts
 // that server, so a run only pays for the servers that it uses.
 
-import { serve } from '../../helpers/serve.ts';
+import { serve } from '../helpers/serve.ts';
 
 const URL_VARIABLE = 'VAULT_SNAPSHOTD_TEST_SHARED_SERVERS';
 

@@ -418,18 +418,19 @@ it('keeps the old configuration if a reload fails', async () => {
 
 it('takes the snapshots of two clusters at the same time, each into its own directory', async () => {
   const fixture = await createCliFixture({ destinations: ['one', 'two'] });
-  const downloads = [];
+  const releases: (() => void)[] = [];
   for (const name of ['one', 'two']) {
     const vault = await startFakeLeader();
-    downloads.push(vault.hold('sys/storage/raft/snapshot'));
+    const { asked, release } = vault.hold('sys/storage/raft/snapshot');
+    void asked.then(() => releases.push(release));
     await fixture.configureCluster(name, { addr: vault.address });
   }
 
   const { until } = startDaemonCommand(fixture);
 
   // Neither Vault responds before both have received their request.
-  for (const { asked } of downloads) await asked;
-  for (const { release } of downloads) release();
+  await until('both clusters to request a snapshot', async () => releases.length === 2);
+  for (const release of releases) release();
   for (const name of ['one', 'two']) await until(name, async () => (await fixture.stored(name)).length === 1);
 });
 

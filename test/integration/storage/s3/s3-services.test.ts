@@ -435,16 +435,18 @@ describe('options', () => {
   });
 
   it.each([
-    { block: { s3_server_side_encryption: true }, headers: { 'x-amz-server-side-encryption': 'AES256' } },
+    { s3_options: { ServerSideEncryption: 'AES256' }, headers: { 'x-amz-server-side-encryption': 'AES256' } },
     {
-      block: { s3_options: { SSEKMSKeyId: 'my-key' } },
+      s3_options: { SSEKMSKeyId: 'my-key' },
       headers: {
         'x-amz-server-side-encryption': 'aws:kms',
         'x-amz-server-side-encryption-aws-kms-key-id': 'my-key',
       },
     },
-  ])('ask the service to encrypt every object: $block', async ({ block, headers }) => {
-    const { storage, headersOf } = await openService([() => ({ status: 403, code: 'AccessDenied' })], block);
+  ])('ask the service to encrypt every object: $s3_options', async ({ s3_options, headers }) => {
+    const { storage, headersOf } = await openService([() => ({ status: 403, code: 'AccessDenied' })], {
+      s3_options,
+    });
     for (const role of ['snapshot', 'manifest', 'other'] as const)
       await expect(put(storage, 'x', { role })).rejects.toThrow();
     expect(headersOf('create')).toMatchObject([headers, headers, headers]);

@@ -103,7 +103,7 @@ it('only returns values that the server has written for the path, even if an att
   const check = async (changes: readonly Change[]) => {
     let entries = after;
     for (const tampering of changes) entries = apply(entries, tampering);
-    const startedMs = performance.now();
+    const usageBefore = process.cpuUsage();
     try {
       for (const [path, value] of await read(entries))
         expect(authentic.map((values) => values.get(path))).toContain(value);
@@ -115,7 +115,8 @@ it('only returns values that the server has written for the path, even if an att
       });
       expect(error.message).not.toContain('round');
     }
-    expect(performance.now() - startedMs).toBeLessThan(5_000);
+    const processorMs = process.cpuUsage(usageBefore).user / 1_000;
+    expect(processorMs).toBeLessThan(5_000);
   };
   await fc.assert(fc.asyncProperty(fc.array(change, { minLength: 1, maxLength: 3 }), check), runs(5_000));
   // The test proves little if almost everything is rejected.

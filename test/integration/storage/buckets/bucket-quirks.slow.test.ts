@@ -104,7 +104,8 @@ describe('S3', () => {
 
   it('times out if the server stops responding, and deletes the upload', async () => {
     server.inject('part', ...Array.from({ length: 20 }, () => silence));
-    await expect(put(openS3({}, 300), CONTENT)).rejects.toMatchObject({ code: 'storage_unavailable' });
+    // The timeout of a socket cannot be faked. It must be long enough for the request that starts the upload.
+    await expect(put(openS3({}, 10_000), CONTENT)).rejects.toMatchObject({ code: 'storage_unavailable' });
     expect(server.uploads.size).toBe(0);
   });
 });

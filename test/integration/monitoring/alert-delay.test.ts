@@ -157,6 +157,20 @@ describe.each(FREQUENCIES)('with an interval of %s, there is no alert', (frequen
     expect(sent).toEqual([]);
   });
 
+  it('from a standby if the leader skips a snapshot, because its upload ended just as that became due', async () => {
+    const { bucket, clock, intervalMs, sent, advanceTo, startNode } = createFixture(frequency, {});
+    clock.pass(intervalMs);
+    // S3 lists whole seconds, so the upload seems to have ended earlier.
+    addSnapshot(bucket, new Date(clock.now().getTime() - 1_000));
+    await startNode('standby');
+
+    await advanceTo(2.45);
+    addSnapshot(bucket, clock.now());
+    await advanceTo(3);
+
+    expect(sent).toEqual([]);
+  });
+
   it('from a leader whose busy host has frozen it for three intervals', async () => {
     const { clock, intervalMs, sent, advanceTo, startNode } = createFixture(frequency, {});
     await startNode('leader');

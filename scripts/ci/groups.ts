@@ -14,9 +14,10 @@ export interface TestGroup {
   readonly covers: readonly string[];
 }
 
-/** The core tests that take and restore snapshots, without those that mostly wait. */
-const SNAPSHOT_TESTS = [
+/** `npm test -- --core` runs these tests, which log in to a real server, and take and restore snapshots. */
+export const CORE_TESTS = [
   'test/integration/vault/real.test.ts',
+  'test/e2e/vault/token-renewal.test.ts',
   'test/e2e/daemon/failover.test.ts',
   'test/e2e/daemon/drop-in.test.ts',
   'test/e2e/storage/several-destinations.test.ts',
@@ -26,14 +27,11 @@ const SNAPSHOT_TESTS = [
   'test/e2e/recovery/drill/drill.test.ts',
 ];
 
-/** `npm test -- --core` runs these tests. */
-export const CORE_TESTS = [...SNAPSHOT_TESTS, 'test/e2e/vault/token-renewal.test.ts'];
-
 /**
  * `.ci/run` always runs these tests on HashiCorp Vault. Do not add a test that restores a cluster with
  * autopilot, such as bootstrap-sidecar.slow.test.ts, because Vault 1.21 occasionally deadlocks there.
  */
-export const VAULT_TESTS = [...SNAPSHOT_TESTS, 'test/system/recovery/drill.test.ts'];
+export const VAULT_TESTS = [...CORE_TESTS, 'test/system/recovery/drill.test.ts'];
 
 /** `.ci/run` always runs these tests as root. */
 export const ROOT_TESTS = [

@@ -22,8 +22,8 @@ const MIN_INTERVAL_MS = 10_000;
 
 /** An overdue or missing snapshot that the last refresh has found. */
 interface Finding {
-  /** When a refresh first found it, on the monotonic clock. */
-  readonly sinceMs: number;
+  /** A refresh that still finds it at this monotonic time makes its alert urgent. */
+  readonly urgentAtMs: number;
   readonly isUrgent: boolean;
 }
 
@@ -41,14 +41,17 @@ export class UrgentAlerts {
     this.#findings.delete(state.key);
     if (intervalMs >= LONG_INTERVAL_MS) return false;
 
-    const minDurationMs = Math.max(intervalMs, MIN_INTERVAL_MS) / 3;
     const { all, toSend } = findAlerts(state, new Date(state.at), false);
     const findings = new Map<string, Finding>();
     for (const alert of all) {
       if (alert.topic !== 'missing' && !isAboutOverdueSnapshot(alert, state)) continue;
-      const sinceMs = previous?.get(localKeyOf(alert))?.sinceMs ?? monotonicMs;
-      const isUrgent = toSend.includes(alert) && monotonicMs - sinceMs >= minDurationMs;
-      findings.set(localKeyOf(alert), { sinceMs, isUrgent });
+      const isToSend = toSend.includes(alert);
+      // A standby normally finds a problem well before it may report it. If not, it has just recovered from an
+      // outage of Vault, and the new leader gets a whole interval for its first snapshot.
+      const intervals = state.role === 'standby' && isToSend ? 1 : 1 / 3;
+      const waitMs = intervals * Math.max(intervalMs, MIN_INTERVAL_MS);
+      const urgentAtMs = previous?.get(localKeyOf(alert))?.urgentAtMs ?? monotonicMs + waitMs;
+      findings.set(localKeyOf(alert), { urgentAtMs, isUrgent: isToSend && monotonicMs >= urgentAtMs });
     }
     this.#findings.set(state.key, findings);
     return [...findings].some(([key, { isUrgent }]) => isUrgent && !previous?.get(key)?.isUrgent);

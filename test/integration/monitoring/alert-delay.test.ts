@@ -224,6 +224,19 @@ describe.each(FREQUENCIES)('with an interval of %s, there is no alert', (frequen
   });
 });
 
+it('gives a new leader an interval before a standby reports it, after an outage of Vault', async () => {
+  const { leader, standby, sent, advanceTo } = await startNodes('10s');
+  for (const { vault } of [leader, standby]) vault.leaderships = [SEALED];
+  await advanceTo(4);
+
+  standby.vault.leaderships = [STANDBY];
+  await advanceTo(4.9);
+  leader.vault.leaderships = [LEADER];
+  await advanceTo(7);
+
+  expect(sent).not.toContain('standby: snapshots');
+});
+
 /**
  * Starts a leader, which takes the first snapshot, and then a standby and a watcher. Those start late, so that
  * they also refresh their states as late as possible after a snapshot has become due or overdue.

@@ -1,7 +1,7 @@
 // Checks the alerts: each must be true, follow its cause, be repeated once a day, and be resolved soon after
 // the problem is solved. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
 
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
 import type { SimulatedLogLine } from '../model/daemon.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import {
@@ -70,6 +70,8 @@ export class Alerts {
   readonly #open = new Map<SimulatedHost, Map<string, Alert>>();
   /** When someone was last alerted, by topic and subject. */
   readonly #reported = new Map<string, number>();
+  /** The acceptances and removals that have already explained an update. */
+  readonly #claimedNarrowings = new Set<string>();
   /** When an alert last ended that said that no destination gets snapshots. */
   #resolvedForAllMs = 0;
 
@@ -107,14 +109,11 @@ export class Alerts {
     // level to `failing` is not a repetition.
     const isEscalation = kind === 'update' && isFailing && previous?.wasFailing === false;
     const isSame = previous?.code === code && (topic === 'snapshots' || previous.message === message);
-    const isRepeated =
-      previous &&
-      isSame &&
-      !isEscalation &&
-      !(kind === 'update' && this.#mightHaveNarrowed(previous)) &&
-      previous.firedMs > host.stateLostMs;
-    if (isRepeated && nowMs - previous.remindedMs < DAY_MS - HOUR_MS)
-      this.#cluster.violate(`${host.name} repeats ${message}`);
+    const isRepeated = previous && isSame && !isEscalation && previous.firedMs > host.stateLostMs;
+    if (isRepeated && nowMs - previous.remindedMs < DAY_MS - HOUR_MS) {
+      const isAllowed = kind === 'update' && this.#claimNarrowing(host, previous);
+      if (!isAllowed) this.#cluster.violate(`${host.name} repeats ${message}`);
+    }
     if (!this.#isTrue(host, alert)) this.#cluster.violate(`${host.name} sends a false alert: ${message}`);
     if (this.#isLeadersAlert(host, alert))
       this.#cluster.violate(`${host.name} sends an alert that the leader's daemon sends: ${message}`);
@@ -134,18 +133,27 @@ export class Alerts {
   }
 
   /**
-   * Whether a destination might have dropped out of an alert about a mass deletion since it was sent, because
-   * someone has accepted the deletion there or has removed the destination. An update then says that another
-   * destination still has one. A host can take a while to notice, so the hour before the alert counts, too.
+   * Returns the reasons why a destination might have dropped out of an alert about a mass deletion since it
+   * was sent: someone has accepted the deletion there, or has removed the destination. A host can take a while
+   * to notice, so the hour before the alert counts, too.
    */
-  #mightHaveNarrowed({ topic, firedMs }: Alert): boolean {
-    const cluster = this.#cluster;
-    const fromMs = firedMs - HOUR_MS;
-    const wasAccepted = [...cluster.acceptedMs.values()].some((ms) => ms > fromMs);
-    const wasRemoved = cluster
-      .settingsWithin(Date.now() - fromMs)
-      .some(({ buckets }) => buckets.length > cluster.settings.buckets.length);
-    return topic === 'mass_deletion' && (wasAccepted || wasRemoved);
+  #findNarrowings(host: SimulatedHost, { topic, firedMs }: Alert): readonly string[] {
+    if (topic !== 'mass_deletion') return [];
+    const { acceptedMs, removedMs } = this.#cluster;
+    return [...acceptedMs, ...removedMs]
+      .filter(([, ms]) => ms > firedMs - HOUR_MS)
+      .map(([subject, ms]) => `${host.hostIndex} ${subject} ${ms}`);
+  }
+
+  /**
+   * Returns whether an alert may be updated with the same text, to say that another destination still has the
+   * mass deletion. Each acceptance or removal allows one such update.
+   */
+  #claimNarrowing(host: SimulatedHost, previous: Alert): boolean {
+    const narrowing = this.#findNarrowings(host, previous).find((id) => !this.#claimedNarrowings.has(id));
+    if (narrowing === undefined) return false;
+    this.#claimedNarrowings.add(narrowing);
+    return true;
   }
 
   #onResolved(host: SimulatedHost, { topic = '', destination = '', reason }: SimulatedLogLine): void {
@@ -404,9 +412,9 @@ export class Alerts {
     const skewMs = (Math.sign(windowMs) * HOUR_MS) / 4;
     const graceMs = Math.min(HOUR_MS, everyMs / 2) - skewMs;
     const dueMs = Math.floor((Date.now() - graceMs) / everyMs) * everyMs;
-    // An extra snapshot is due 15 minutes after a restore began, which is 10 minutes after it has ended here.
-    // Only a host that sees the safety snapshot knows that, so an alert is allowed, but not required.
-    const extraDueMs = (this.#cluster.contents.replacedMs.at(-1) ?? 0) + 10 * MINUTE_MS;
+    // Only a host that sees the safety snapshot knows that an extra snapshot is due after a restore. So this
+    // allows an alert from any host, and `Rules` requires one from the host that has restored the cluster.
+    const extraDueMs = this.#cluster.contents.extraSnapshotDueMs;
     const isExtraOverdue = windowMs >= 0 && extraDueMs <= Date.now() - graceMs;
     const lastDueMs = isExtraOverdue ? Math.max(dueMs, extraDueMs) : dueMs;
     return topic === 'snapshots' && (latest?.takenMs ?? 0) - skewMs < lastDueMs;

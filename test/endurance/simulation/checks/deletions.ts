@@ -1,6 +1,6 @@
 // Mass deletions in Vault: which snapshots must lead to an alert, and which ones must stay.
 
-import { DAY_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import { DAY_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/snapshot/manifest.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedCluster } from '../model/simulated-cluster.ts';
@@ -30,8 +30,7 @@ export class Deletions {
     if (snapshot.reason === 'before a restore' || snapshot.raft_index < restoredAt) return;
 
     const acceptedMs = this.#cluster.acceptedMs.get(subject) ?? 0;
-    // A daemon assumes that a restore takes 15 minutes. Here, it ends after five.
-    const certainFromMs = Math.max(acceptedMs, (contents.replacedMs.at(-1) ?? 0) + 10 * MINUTE_MS);
+    const certainFromMs = Math.max(acceptedMs, contents.extraSnapshotDueMs);
     const isLater = (manifest: Manifest, ms: number) => Date.parse(manifest.taken_at) > ms;
     const recent = (this.#recentSnapshots.get(subject) ?? []).filter(
       (manifest, index) => index === 0 || isLater(manifest, Math.max(acceptedMs, Date.now() - DAY_MS)),
@@ -40,7 +39,7 @@ export class Deletions {
     this.#recentSnapshots.set(subject, [snapshot, ...recent]);
     // After `accept clone`, nothing shows which of the earlier snapshots are from the clone. So of those, a
     // daemon only has to compare the predecessor.
-    const cloneAcceptedMs = this.#cluster.cloneAcceptedMs.get(subject) ?? 0;
+    const cloneAcceptedMs = this.#cluster.acceptedClones.get(subject)?.atMs ?? 0;
     const mustCompare = comparable.filter(
       (manifest) => manifest === recent[0] || isLater(manifest, cloneAcceptedMs),
     );
@@ -72,9 +71,11 @@ export class Deletions {
       this.#cluster.break(`mass_deletion ${subject}`, how, Number.POSITIVE_INFINITY);
       if (names.length === 0) continue;
 
-      // A node that cannot see the restore keeps the fullest snapshot, even if that is from before it.
-      const fuller = isHidden ? recent.filter((manifest) => countIn(manifest) > maxRecords) : [];
-      this.#cluster.keep(subject, [...names, ...fuller.map(({ name }) => name)], Number.POSITIVE_INFINITY);
+      // For a node that cannot see the restore, the fullest snapshot can be from before it. That snapshot lacks
+      // the later changes, so the node must still keep one from between the restore and the deletion.
+      const hasFuller = isHidden && recent.some((manifest) => countIn(manifest) > maxRecords);
+      const heldNames = hasFuller ? certain.map(({ name }) => name) : names;
+      this.#cluster.keep(subject, heldNames, Number.POSITIVE_INFINITY);
     }
   }
 }

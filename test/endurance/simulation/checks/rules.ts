@@ -124,6 +124,7 @@ export class Rules implements Observer {
     const stateLostMs = Math.max(...hosts.map((node) => node.stateLostMs));
     for (const { name, sinceMs } of [...settings.buckets, { name: 'disk', sinceMs: leader.sinceMs }]) {
       this.#checkDestination(host, name, sinceMs);
+      this.#checkExtraSnapshot(host, name, sinceMs);
       this.#checkVerified(host.subjectOf(name), Math.max(sinceMs, stateLostMs, this.#movedMs(name)));
 
       if (!host.hasRunUndisturbed(HOUR_MS, name)) continue;
@@ -170,6 +171,26 @@ export class Rules implements Observer {
       !isReported
     )
       this.#cluster.violate(`${subject}: no snapshot since ${hoursAt(lastMs)}, and no alert`);
+  }
+
+  /**
+   * Checks that the extra snapshot after a restore arrives, or that there is an alert. The leader knows of the
+   * restore if it has seen the safety snapshot.
+   */
+  #checkExtraSnapshot(leader: SimulatedHost, destination: string, sinceMs: number): void {
+    const { extraSnapshotDueMs: dueMs, restoredFrom } = this.#cluster.contents;
+    const graceMs = Math.min(HOUR_MS, this.#cluster.intervalMs() / 2);
+    const lateMs = Date.now() - dueMs;
+    if (restoredFrom === '' || sinceMs > dueMs || lateMs <= graceMs + 3 * STEP_MS || lateMs > DAY_MS) return;
+
+    const hasSeenSafetySnapshot = this.#cluster.faultsWithin(lateMs + HOUR_MS / 2, restoredFrom).length === 0;
+    if (!hasSeenSafetySnapshot || !leader.hasRunUndisturbed(lateMs + HOUR_MS / 2)) return;
+
+    const subject = leader.subjectOf(destination);
+    const arrived = [...leader.snapshotsAt(destination), ...(this.#cluster.lost.get(subject) ?? [])];
+    const isReported = this.#alerts.has('snapshots', subject) || this.#alerts.isChanging;
+    if (!isReported && !arrived.some(({ takenMs }) => takenMs >= dueMs))
+      this.#cluster.violate(`${subject}: no snapshot at ${hoursAt(dueMs)} after the restore, and no alert`);
   }
 
   /** Checks that retention has removed old snapshots from the destination and from its catalog. */

@@ -70,8 +70,10 @@ export async function storeCloneSnapshots(destination: string, cluster: Simulate
   const [latest] = host.snapshotsAt(destination);
   if (!latest || !host.hasRunUndisturbed(HOUR_MS, destination)) return;
   const objects = host.objectsAt(destination);
+  const names: string[] = [];
   for (const node of CLONE_NODES) {
-    storeCopy(objects, latest.name, { reason: 'schedule', node, raft_servers: [{ id: node, voter: true }] });
+    const raft_servers = [{ id: node, voter: true }];
+    names.push(storeCopy(objects, latest.name, { reason: 'schedule', node, raft_servers }));
     await pause(1_000, NEVER_ABORTED);
   }
   const storedMs = Date.now();
@@ -83,7 +85,11 @@ export async function storeCloneSnapshots(destination: string, cluster: Simulate
     const fromMs = Math.min(latest.takenMs, storedMs - 10 * MINUTE_MS);
     return cluster.contents.replacedMs.some((ms) => ms >= fromMs && ms <= (next?.takenMs ?? Date.now()));
   };
-  const wasAccepted = () => (cluster.cloneAcceptedMs.get(host.subjectOf(destination)) ?? 0) >= storedMs;
+  // `accept` only applies to the snapshots that it has listed, which are those in the catalog.
+  const wasAccepted = () => {
+    const { latestName = '' } = cluster.acceptedClones.get(host.subjectOf(destination)) ?? {};
+    return names.some((name) => name <= latestName);
+  };
   await expectAlert('clone', host, destination, cluster, () => isHiddenByRestore() || wasAccepted());
 }
 
@@ -195,13 +201,13 @@ function acceptMassDeletion(subject: string, { losses }: Catalog, cluster: Simul
 function acceptClone(subject: string, objects: Objects, { files }: Catalog, cluster: SimulatedCluster): void {
   cluster.endFaults(`clone ${subject}`);
   // The command only accepts the breaks in the catalog. If a clone has stored snapshots since the catalog was
-  // updated, the operator has not seen them, so they can cause a new alert.
+  // updated, the operator has not seen them, so they cause a new alert.
   const latestCatalogued = files.find((name) => name.endsWith('.snap')) ?? '';
   const hasUnseenClone = simulatedSnapshotsIn(objects).some(
     ({ name }) => CLONE_NODES.includes(manifestIn(objects, name).node) && name > latestCatalogued,
   );
   if (hasUnseenClone) cluster.break(`clone ${subject}`, 'possible', Number.POSITIVE_INFINITY);
-  cluster.cloneAcceptedMs.set(subject, Date.now());
+  cluster.acceptedClones.set(subject, { atMs: Date.now(), latestName: latestCatalogued });
   for (const name of files) cluster.keep(subject, [name], Date.now() + RELEASED_MS);
 }
 

@@ -1,5 +1,6 @@
 // What the simulated cluster contains. A restore or a bootstrap rolls all of it back.
 
+import { MINUTE_MS } from '../../../../src/base/units.ts';
 import { buildArchive, initializedVaultEntries } from '../../../support/fixtures/archive.ts';
 import { START_MS } from './time.ts';
 
@@ -44,6 +45,14 @@ export class VaultContents {
   /** The raft index. It grows with the time, even during a restore. Only a bootstrap sets it back. */
   get index(): number {
     return Date.now() + this.#indexOffset;
+  }
+
+  /**
+   * When the extra snapshot after the last restore is due. A daemon assumes that a restore takes 15 minutes.
+   * Here, it ends after five.
+   */
+  get extraSnapshotDueMs(): number {
+    return (this.replacedMs.at(-1) ?? 0) + 10 * MINUTE_MS;
   }
 
   get isComplete(): boolean {

@@ -111,8 +111,10 @@ export class SimulatedCluster {
   readonly lost = new Map<string, readonly LostSnapshot[]>();
   /** When someone last accepted a mass deletion, by subject. */
   readonly acceptedMs = new Map<string, number>();
-  /** When someone last accepted a clone, by subject. */
-  readonly cloneAcceptedMs = new Map<string, number>();
+  /** When a bucket was last removed from the configuration, by subject. */
+  readonly removedMs = new Map<string, number>();
+  /** When someone last accepted a clone, and the latest snapshot in the catalog at that time, by subject. */
+  readonly acceptedClones = new Map<string, { readonly atMs: number; readonly latestName: string }>();
   /** The guarantees that the daemons have broken. The simulation passes if there are none. */
   readonly violations = new Set<string>();
   /** The locations whose files move to an archive tier after a day. */
@@ -155,6 +157,8 @@ export class SimulatedCluster {
   }
 
   configure(settings: SimulationSettings): void {
+    for (const { name } of this.#settings.at(-1)?.settings.buckets ?? [])
+      if (!settings.buckets.some((bucket) => bucket.name === name)) this.removedMs.set(name, Date.now());
     this.#settings.push({ settings, fromMs: Date.now() });
   }
 

@@ -32,6 +32,18 @@ it('sends no alert in four days of ordinary life', async () => {
   expect(await simulate({ life: 'ordinary', days: 4, seed: 4, events })).toEqual([]);
 });
 
+it('keeps the snapshots from before a bootstrap if they are touched, and a later one has lost its manifest', async () => {
+  const events = [
+    '1 configure 4 5 0 near',
+    '1 archive on',
+    '2 bootstrap new',
+    '33 expire manifest 24',
+    '34 touch near snapshots',
+    '35 configure 4 2 0 near',
+  ];
+  expect(await simulate({ life: 'ordinary', days: 1.6, seed: 1, events })).toEqual([]);
+});
+
 it.each([
   { what: 'other nodes', clone: 'other higher', seed: 1 },
   { what: 'a lower raft index', clone: 'same lower', seed: 1 },
@@ -65,6 +77,11 @@ it('reports a clone again if its latest snapshots were not among those that the 
 it('alerts if the snapshot after a restore is overdue, before the schedule calls for the next one', async () => {
   const events = ['1 configure 4 5 0 near+far', '9.75 restore 4', '9.87 break far refuses 42'];
   expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
+});
+
+it('alerts if the upload of the snapshot after a restore takes hours', async () => {
+  const events = ['1 configure 4 5 0 near+far', '4.75 restore 2', '4.87 break far crawls 150'];
+  expect(await simulate({ life: 'faulty', days: 0.4, seed: 1, events })).toEqual([]);
 });
 
 it('measures a slow mass deletion from the time when a clone was accepted', async () => {

@@ -61,6 +61,12 @@ describe('a retention plan', () => {
     expect(removedNames(snapshots, { withinMs: 6 * HOUR_MS }, context)).toEqual([hoursAgo(12).name]);
   });
 
+  it('does not let a snapshot without a manifest displace a verified one that was written again', () => {
+    const touched = snapshotAt('2026-01-01T08:00:00Z', { checked_at: 'never' });
+    const snapshots = [snapshotAt('2026-01-02'), unverified('2026-01-01T20:00:00Z'), touched];
+    expect(removedNames(snapshots, { daily: 2 })).toEqual([]);
+  });
+
   it('keeps a protected snapshot until its protection ends', () => {
     const until = '2027-07-01T00:00:00.000Z';
     const name = 'raft_snapshot-1767268800000000000.snap';

@@ -23,6 +23,12 @@ export class Cleanup {
     };
   }
 
+  /** Deletes the manifest of the latest expired snapshot, as a lifecycle rule can before it deletes the rest. */
+  expireOneManifest(objects: Objects, ms: number): void {
+    const expired = simulatedSnapshotsIn(objects).find(({ storedMs }) => Date.now() - storedMs >= ms);
+    objects.delete(`manifests/${expired!.name}.json`);
+  }
+
   /**
    * Starts a script from the days of the old agent, which keeps the latest snapshots and knows nothing about
    * manifests.

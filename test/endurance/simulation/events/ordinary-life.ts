@@ -268,6 +268,9 @@ export class OrdinaryLife {
     if (deleter === 'within') retain = { withinHours: hours };
     if (deleter === 'script') retain = 'everything';
     await this.#configureNear({ expiresAfterHours: hours || undefined, retain });
+    // This is never a random event, because a rule deletes files in any order anyway.
+    if (deleter === 'manifest')
+      this.#cleanup.expireOneManifest(this.#cluster.bucketAt(this.#near.location), hours * HOUR_MS);
     if (deleter === 'script') this.#cleanup.keepLatest(12);
     if (deleter === 'rule' || deleter === 'within') this.#cleanup.expireAfter(hours * HOUR_MS);
   }

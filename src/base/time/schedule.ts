@@ -12,11 +12,16 @@ const parsedRules = new WeakMap<ScheduleRule, Cron>();
 /** Returns the first time after `from` at which the schedule is due. */
 export function nextTime(rule: ScheduleRule, from: Date): Date {
   if (rule.kind === 'interval') return new Date(from.getTime() + rule.everyMs);
-  const cron = parsedRules.get(rule) ?? new Cron(rule.expression, { timezone: rule.timezone });
+  const cron = parsedRules.get(rule) ?? parseCron(rule.expression, rule.timezone);
   parsedRules.set(rule, cron);
   // If the expression has no future match, return a time in a year. That only happens if its last match has
   // passed while the daemon was running, because the configuration rejects expressions that never match.
   return cron.nextRun(from) ?? new Date(from.getTime() + 366 * DAY_MS);
+}
+
+function parseCron(expression: string, timezone: string): Cron {
+  // With a named time zone, croner creates new date formatters for each calculation, which is slow.
+  return new Cron(expression, timezone === 'UTC' ? { utcOffset: 0 } : { timezone });
 }
 
 /** Returns the interval between the next two times after `from` at which the schedule is due. */

@@ -55,7 +55,7 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   // `retain`, because otherwise that snapshot would be due for deletion after a few seconds anyway.
   await hosts.get(leader)!.configure({ retain: 1000 });
   await bucket.delete((await bucket.snapshots()).at(-2)!);
-  daemons.set(leader, hosts.get(leader)!.startDaemon());
+  daemons.set(leader, hosts.get(leader)!.spawnDaemon());
   await expect.poll(() => openAlertsOf(leader, webhook)).toContain('missing');
 
   // The leader is killed. Either of the other nodes can win the election, and can lose the next one.
@@ -93,7 +93,7 @@ async function createFixture() {
     };
     const host = await ProgramHost.create(node, settings, nodeId);
     hosts.set(node, host);
-    daemons.set(node, host.startDaemon());
+    daemons.set(node, host.spawnDaemon());
   }
   onTestFailed(() => {
     for (const [node, daemon] of daemons)

@@ -66,7 +66,7 @@ describe('a daemon that can only put, list and delete', () => {
           retain: 1,
         });
 
-        const daemon = host.startDaemon();
+        const daemon = host.spawnDaemon();
         const timesMs: number[] = [];
         while (timesMs.length < 3)
           timesMs.push(takenAt(JSON.parse(await daemon.line(/run_done/)).name)!.getTime());

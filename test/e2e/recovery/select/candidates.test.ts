@@ -7,6 +7,7 @@ import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { Destination } from '../../../../src/cluster/cluster.ts';
 import type { Recovery } from '../../../../src/recovery/recovery.ts';
 import { findCandidates } from '../../../../src/recovery/select/candidates.ts';
+import { FakeHost } from '../../../support/fakes/fake-host.ts';
 import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
 import { addSnapshot, destinationOf, snapshotNamesIn } from '../../../support/fixtures/cluster-fixture.ts';
 
@@ -14,6 +15,7 @@ const recoveryFrom = (destinations: readonly Destination[]) =>
   ({
     destinations,
     deleted: [],
+    host: new FakeHost({}),
     loaded: { values: { cluster: {} } },
     print: () => undefined,
     signal: NEVER_ABORTED,

@@ -17,6 +17,7 @@ const SERVER_TESTS = [
   'test/system/recovery/',
   'test/system/second-site/',
   'test/system/packaging/completion',
+  'test/system/permissions/attempts',
   'test/system/permissions/nameless-user',
   'test/system/restic/restic-commands',
   'test/system/storage/ftps-commands',

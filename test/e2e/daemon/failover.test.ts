@@ -6,7 +6,6 @@ import { expect, it, onTestFailed, onTestFinished } from 'vitest';
 import { takenAt } from '../../../src/snapshot/name.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
-import { until } from '../../support/helpers/wait.ts';
 import type { RunningProgram } from '../../support/program/program.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { startCluster } from '../../support/servers/vault/cluster.ts';
@@ -23,6 +22,8 @@ const s3 = await sharedSeaweedfs();
 it('continues on the new leader after the old one is killed, and alerts if snapshots are missing or overdue', async () => {
   const { cluster, bucket, webhook, hosts, daemons } = await createFixture();
   const daemonOf = (node: VaultNode) => daemons.get(node)!;
+  const untilAlert = (node: VaultNode, topic: string) =>
+    daemonOf(node).until(`the alert "${topic}"`, async () => openAlertsOf(node, webhook).includes(topic));
 
   // Only the leader stores snapshots.
   const firstLeader = await cluster.leader();
@@ -40,7 +41,7 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   const afterFailover: string[] = [];
   while (afterFailover.length < RETAIN) afterFailover.push(await nextSnapshot(daemonOf(leader)));
   expect(timeOf(afterFailover[2]!) - timeOf(afterFailover[0]!)).toBeGreaterThanOrEqual(INTERVAL_MS);
-  await until('only the latest snapshots of the new leader to be left', async () => {
+  await daemonOf(leader).until('only the latest snapshots of the new leader to be left', async () => {
     const stored = await bucket.snapshots();
     return stored.length === RETAIN && stored.every((name) => snapshotsOf(daemonOf(leader)).includes(name));
   });
@@ -49,21 +50,21 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
 
   // The standbys notice that the daemon of the leader is gone.
   await stopDaemon(daemonOf(leader));
-  await expect.poll(() => openAlertsOf(standby, webhook)).toContain('snapshots');
+  await untilAlert(standby, 'snapshots');
 
   // When the leader's daemon is back, it notices that a snapshot was deleted in the meantime. The test raises
   // `retain`, because otherwise that snapshot would be due for deletion after a few seconds anyway.
   await hosts.get(leader)!.configure({ retain: 1000 });
   await bucket.delete((await bucket.snapshots()).at(-2)!);
   daemons.set(leader, hosts.get(leader)!.spawnDaemon());
-  await expect.poll(() => openAlertsOf(leader, webhook)).toContain('missing');
+  await untilAlert(leader, 'missing');
 
   // The leader is killed. Either of the other nodes can win the election, and can lose the next one.
   const countOtherSnapshots = () =>
     [firstLeader, standby].flatMap((node) => snapshotsOf(daemonOf(node))).length;
   const countBeforeKill = countOtherSnapshots();
   await cluster.killLeader();
-  await expect.poll(countOtherSnapshots).toBeGreaterThan(countBeforeKill);
+  await daemonOf(standby).until('a new snapshot', async () => countOtherSnapshots() > countBeforeKill);
 
   // The killed node comes back as a standby. Its daemon needs no restart.
   await daemonOf(leader).line(/Unable to determine leader instance/);

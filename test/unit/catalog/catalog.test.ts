@@ -97,12 +97,21 @@ async function createCluster(changes: Partial<Destination> = {}, isSigned = fals
   return { clock, aws, leader, standby, addNode, put: putRecord };
 }
 
+/** Until the last hour of a run of days, the daemons only wake this often, which saves thousands of checks. */
+const LONG_RUN_STEP_MS = 15 * MINUTE_MS;
+
 /** Starts the daemons of these nodes, advances their shared clock by `ms`, and stops them again. */
 async function runDaemons(fixtures: readonly ClusterFixture[], ms: number): Promise<void> {
+  const { clock } = fixtures[0]!;
   const daemons = fixtures.map((fixture) =>
     fixture.cluster.vault ? startLoopWithRetention(fixture) : startLoop(fixture, []),
   );
-  await fixtures[0]!.clock.advance(ms, fixtures.length);
+  const longSteps = ms < DAY_MS ? 0 : Math.floor((ms - HOUR_MS) / LONG_RUN_STEP_MS);
+  for (let step = 0; step < longSteps; step++) {
+    await clock.advance(0, fixtures.length);
+    clock.finish(LONG_RUN_STEP_MS);
+  }
+  await clock.advance(ms - longSteps * LONG_RUN_STEP_MS, fixtures.length);
   for (const { stop } of daemons) await stop();
 }
 

@@ -35,7 +35,17 @@ export function changedGroups(root: string, groups: Readonly<Record<string, Test
 }
 
 export function recordPassed(root: string, name: string, fingerprint: string): void {
-  const entries = Object.entries({ ...readPassed(root), [name]: fingerprint }).sort();
+  writePassed(root, { ...readPassed(root), [name]: fingerprint });
+}
+
+/** Removes the record of a group, so that it runs again even if the cause is in a file that it does not cover. */
+export function recordFailed(root: string, name: string): void {
+  const { [name]: _, ...others } = readPassed(root);
+  writePassed(root, others);
+}
+
+function writePassed(root: string, fingerprints: Readonly<Record<string, unknown>>): void {
+  const entries = Object.entries(fingerprints).sort();
   writeFileSync(join(root, PASSED_FILE), `${JSON.stringify(Object.fromEntries(entries), null, 2)}\n`);
 }
 

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { runNode } from '../run.ts';
 import { type Failure, printSummary } from '../summary.ts';
-import { fingerprintOf, PASSED_FILE, recordPassed } from './fingerprints.ts';
+import { fingerprintOf, PASSED_FILE, recordFailed, recordPassed } from './fingerprints.ts';
 import type { TestGroup } from './groups.ts';
 import type { FileResult, Results } from './results.ts';
 
@@ -44,6 +44,7 @@ export class Runner {
         recordPassed(this.#root, name, fingerprint);
         console.log(`The group ${name} has passed, and is recorded in ${PASSED_FILE}.`);
       } else {
+        recordFailed(this.#root, name);
         console.log(`The group ${name} has failed. To run it again: .ci/run ${name}`);
       }
     }

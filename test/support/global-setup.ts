@@ -8,6 +8,7 @@ import { offerSharedServers } from './servers/shared-servers.ts';
 
 /** Prepares a run, and returns the function that stops its servers. */
 export async function setup(): Promise<() => Promise<void>> {
+  hideCloudCredentials();
   process.env.TMPDIR = await createTemporaryDirectory();
   // The modules are loaded on demand, so that a run without storage servers does not load the cloud SDKs.
   const sharedServers = await offerSharedServers({
@@ -40,4 +41,12 @@ function remove(directory: string): void {
     // An interrupted test can leave a mount behind, or a process that still writes.
     console.warn(`cannot remove ${directory}: ${error}`);
   }
+}
+
+/** Keeps your own cloud credentials from the SDKs, which look for them when a command runs in a worker. */
+function hideCloudCredentials(): void {
+  for (const name of Object.keys(process.env))
+    if (/^(AWS|AZURE|GOOGLE)_/.test(name)) delete process.env[name];
+  process.env.AWS_CONFIG_FILE = '/nonexistent';
+  process.env.AWS_SHARED_CREDENTIALS_FILE = '/nonexistent';
 }

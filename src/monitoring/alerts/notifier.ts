@@ -95,8 +95,8 @@ const URGENT_DELAY_MS = 1_000;
 const MAX_BACKOFF_MS = 10 * MINUTE_MS;
 
 /**
- * A `regular` check sends the alerts that the previous regular check has found, too. An `urgent` check comes in
- * between, and only sends the urgent alerts. `once` is the only check of a run with `--once`.
+ * A `regular` check sends the alerts that both it and the previous regular check have found. An `urgent` check
+ * comes in between, and only sends the urgent alerts. `once` is the only check of a run with `--once`.
  */
 type CheckKind = 'regular' | 'urgent' | 'once';
 
@@ -128,8 +128,8 @@ export class Notifier {
    */
   readonly #pinged = new Map<string, Time>();
   /**
-   * The alerts that the previous regular check found. An alert is only sent once two checks in a row have found
-   * it, because a snapshot run that is in progress might still resolve the problem.
+   * The alerts that the previous regular check found. Unless an alert is urgent, it is only sent once two
+   * checks in a row have found it, because a snapshot run that is in progress might still resolve the problem.
    */
   #previousAlertKeys: ReadonlySet<string> = new Set();
   readonly #urgentAlerts = new UrgentAlerts();

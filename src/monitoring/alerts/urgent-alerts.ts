@@ -3,9 +3,9 @@
 // those checks.
 //
 // The loop of a cluster refreshes its state four times per interval. An alert becomes urgent when all
-// refreshes have found its problem for a third of an interval. So it is sent at most three quarters of an
-// interval after the snapshot became overdue or went missing. Only refreshes count, never the time alone. On a
-// busy host, a state can be old, and the snapshot that it lacks might have arrived long ago.
+// refreshes have found its problem for a third of an interval. So it is normally sent at most three quarters
+// of an interval after the snapshot became overdue or went missing. Only refreshes count, never the time alone.
+// On a busy host, a state can be old, and the snapshot that it lacks might have arrived long ago.
 
 import { MINUTE_MS } from '../../base/units.ts';
 import { isOverdue } from '../../cluster/due.ts';
@@ -46,9 +46,10 @@ export class UrgentAlerts {
     for (const alert of all) {
       if (alert.topic !== 'missing' && !isAboutOverdueSnapshot(alert, state)) continue;
       const isToSend = toSend.includes(alert);
-      // A standby normally finds a problem well before it may report it. If not, it has just recovered from an
-      // outage of Vault, and the new leader gets a whole interval for its first snapshot.
-      const intervals = state.role === 'standby' && isToSend ? 1 : 1 / 3;
+      // A standby normally finds an overdue snapshot well before it may report it. If not, it has just recovered
+      // from an outage of Vault, and the new leader gets a whole interval for its first snapshot.
+      const followsOutage = state.role === 'standby' && alert.topic !== 'missing' && isToSend;
+      const intervals = followsOutage ? 1 : 1 / 3;
       const waitMs = intervals * Math.max(intervalMs, MIN_INTERVAL_MS);
       const urgentAtMs = previous?.get(localKeyOf(alert))?.urgentAtMs ?? monotonicMs + waitMs;
       findings.set(localKeyOf(alert), { urgentAtMs, isUrgent: isToSend && monotonicMs >= urgentAtMs });

@@ -11,7 +11,6 @@ import {
   sharedVault,
   startIdleDaemon,
 } from '../../support/fixtures/program-fixture.ts';
-import { runInProcess } from '../../support/program/in-process.ts';
 import { runProgram, startProgram } from '../../support/program/program.ts';
 
 const { vault, role } = await sharedVault();
@@ -26,7 +25,7 @@ it('creates the directory again, with its lock, its socket and the saved state',
   expect(await listTree(fixture.state)).toEqual(
     expect.arrayContaining(['daemon-alerts.json', expect.stringMatching(/^state-\w+\.json$/)]),
   );
-  expect((await runInProcess(['status', '--config', fixture.config])).code).toBe(0);
+  expect((await runProgram(['status', '--config', fixture.config])).code).toBe(0);
   expect(await runProgram(['--config', fixture.config])).toMatchObject({
     code: 75,
     stderr: expect.stringContaining(`process ${program.pid} on`),
@@ -35,7 +34,7 @@ it('creates the directory again, with its lock, its socket and the saved state',
   // A program that cleans up old files might only delete the socket.
   await rm(join(fixture.state, 'status.sock'));
   await program.line(/event=state_directory_restored/);
-  expect((await runInProcess(['snapshot', '--config', fixture.config])).code).toBe(0);
+  expect((await runProgram(['snapshot', '--config', fixture.config])).code).toBe(0);
   program.signal('SIGTERM');
   expect((await program.ended).code).toBe(0);
   expect((await listTree(fixture.state)).filter((name) => name.endsWith('.lock'))).toEqual([]);
@@ -52,7 +51,7 @@ it('stops if a second daemon has taken the directory in the meantime', async () 
   expect((await program.ended).code).toBe(75);
   await secondDaemon.until(
     'a response',
-    async () => (await runInProcess(['status', '--config', fixture.config])).code === 0,
+    async () => (await runProgram(['status', '--config', fixture.config])).code === 0,
   );
 });
 
@@ -70,20 +69,20 @@ it('keeps running and retries if it cannot create the directory', async () => {
   await program.line(/event=state_directory_lost/);
   await rm(parent);
   await program.line(/event=state_directory_restored/);
-  expect((await runInProcess(['status', '--config', fixture.config])).code).toBe(0);
+  expect((await runProgram(['status', '--config', fixture.config])).code).toBe(0);
 });
 
 it('starts although its saved alerts have the wrong shape', async () => {
   const fixture = await createProgramFixture(vault.address, role);
   await mkdir(fixture.state, { recursive: true, mode: 0o700 });
   await writeFile(join(fixture.state, 'daemon-alerts.json'), '{"log":[{"alert":"hvs.secret"}]}');
-  const { code, stderr } = await runInProcess(['--once', '--config', fixture.config]);
+  const { code, stderr } = await runProgram(['--once', '--config', fixture.config]);
   expect(code, stderr).toBe(0);
   const program = startProgram(['--config', fixture.config]);
   const warning = await program.line(/event=state_not_loaded/);
   expect(warning).toContain('daemon-alerts.json: is damaged');
   expect(warning).not.toContain('hvs.secret');
-  expect((await runInProcess(['snapshot', '--config', fixture.config])).code).toBe(0);
+  expect((await runProgram(['snapshot', '--config', fixture.config])).code).toBe(0);
 });
 
 it.each([
@@ -95,7 +94,7 @@ it.each([
   const impostor = createServer((_, response) => response.end('{"now":"hvs.secret","clusters":7}'));
   await once(impostor.listen(join(fixture.state, 'status.sock')), 'listening');
   onTestFinished(() => void impostor.close());
-  const { code, stdout, stderr } = await runInProcess([command, '--config', fixture.config]);
+  const { code, stdout, stderr } = await runProgram([command, '--config', fixture.config]);
   expect(code).toBe(1);
   expect(stdout + stderr).toContain('status.sock: invalid response from the daemon');
   expect(stdout + stderr).not.toContain('hvs.secret');

@@ -1,6 +1,6 @@
 // This folder tests that following the fix of an alert ends that alert. Each case causes an alert with a
-// daemon and real servers. The test receives the alert at a webhook, runs the commands in its `fix` as they are written,
-// performs the other steps, and expects the message that the alert is resolved.
+// daemon and real servers. The test receives the alert at a webhook, runs the commands in its `fix` as they
+// are written, performs the other steps, and expects the message that the alert is resolved.
 //
 // This file lists the cases by topic. They are written in content-cases.ts, job-cases.ts and node-cases.ts,
 // with the helpers in setups.ts. fix-case.ts turns a case into a test, follow-fix.ts plays the operator, and

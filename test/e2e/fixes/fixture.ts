@@ -5,6 +5,7 @@ import { json } from 'node:stream/consumers';
 import { expect } from 'vitest';
 import { MINUTE_MS } from '../../../src/base/units.ts';
 import type { JobState } from '../../../src/cluster/state/cluster-state.ts';
+import type { CachedSecret } from '../../../src/configuration/stores/cached-secret.ts';
 import { controlSocketPath } from '../../../src/monitoring/http/control-client.ts';
 import type { Problem } from '../../../src/monitoring/problems/problem.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
@@ -46,6 +47,11 @@ export class Fixture {
   readonly webhook: WebReceiver;
   /** A case sets this while a job is meant to hang, so that the fixture does not wait for jobs to end. */
   hasHangingJob = false;
+  /**
+   * The secrets that the service reads from a secret store. A request for one is neither a loop nor a job, and
+   * its timeout would count as a sleeping loop, so the fixture waits for it separately.
+   */
+  cachedSecrets: readonly CachedSecret[] = [];
   readonly #hosts: ProgramHost[] = [];
   /**
    * Schedules one snapshot a day, about twelve hours from now. That way, only a fix or a retry can end an
@@ -133,6 +139,8 @@ export class Fixture {
     const { host, kind, process } = this.service;
     const { clock } = host;
     await process.until(`the ${kind} to be idle`, async () => {
+      // With an infinite age, `refresh` only waits for a request in progress.
+      for (const secret of this.cachedSecrets) await secret.refresh(Number.POSITIVE_INFINITY);
       const { wakeUps, sleeperCount } = clock;
       const { clusters } = await this.#status();
       // Until the first check of a cluster, `at` is in the year 1970.

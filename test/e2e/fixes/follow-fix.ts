@@ -66,12 +66,15 @@ async function runCommand(command: string, operator: Operator, fixture: Fixture)
 
   const args = await splitArguments(command.replace(/\b[A-Z]{2,}\b/g, (word) => placeholders[word] ?? word));
   const keys = [...unsealKeys];
+  const unexpectedPrompts: string[] = [];
   const answer = (prompt: string) => {
     if (prompt.endsWith('[y/N] ')) return 'y';
-    expect(prompt).toMatch(/recovery key \d/);
-    return keys.shift() ?? '';
+    if (/recovery key \d/.test(prompt)) return keys.shift() ?? '';
+    unexpectedPrompts.push(prompt);
+    return '';
   };
   const { code, stdout, stderr } = await host.runInteractively(args, answer);
+  expect(unexpectedPrompts, command).toEqual([]);
   const shouldFail = failing.some((start) => command.startsWith(start));
   expect(code !== 0, `${command}\n${stdout}${stderr}`).toBe(shouldFail);
 }

@@ -4,6 +4,8 @@
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { MINUTE_MS } from '../../../src/base/units.ts';
+import { load } from '../../../src/configuration/load.ts';
+import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { FakeInfisical, infisicalReference, toEnvFile } from '../../support/fakes/fake-infisical.ts';
 import { closeConnection, respondWith } from '../../support/fakes/web-receiver.ts';
 import { Authority } from '../../support/helpers/certificates.ts';
@@ -232,6 +234,9 @@ async function startWithSecretStore(fixture: Fixture) {
   const store = await FakeInfisical.start({ 'prod/TOKEN': fixture.servers.vault.rootToken });
   const { host } = await createHostWithDirectory(fixture, { token: infisicalReference('TOKEN') });
   await writeFile(join(host.directory, 'snapshot.env'), toEnvFile(store.env), { mode: 0o600 });
+  // All configurations in a process share their cached secrets.
+  const { clusters } = await load({ path: host.config, env: {}, kinds: DRIVERS, clock: host.clock });
+  fixture.cachedSecrets = clusters.flatMap(({ cachedSecrets }) => cachedSecrets);
   await fixture.start(host);
   return store;
 }

@@ -1,4 +1,4 @@
-// Tests the built program with the real rustic. The cold repository is on SeaweedFS, behind a proxy that
+// Tests the commands with the real rustic. The cold repository is on SeaweedFS, behind a proxy that
 // imitates an archive tier: it refuses to read objects until they are restored.
 
 import { execFile } from 'node:child_process';

@@ -1,4 +1,4 @@
-// Tests the built program, without any special setting, on S3 services that lack a feature.
+// Tests the commands, without any special setting, on S3 services that lack a feature.
 
 import { afterAll, expect, it } from 'vitest';
 import { type Rule, replay, startReplayingProxy } from '../../support/fakes/s3/replaying-proxy.ts';

@@ -77,6 +77,19 @@ describe('an alert within one interval', () => {
       await advanceTo(3.01);
       expect(sent.toSorted()).toEqual(['leader: missing', 'watcher: missing']);
     });
+
+    it("reports a snapshot that is missing from a standby's own disk", async () => {
+      const { bucket, sent, advanceTo, startNode } = createFixture(frequency, { kind: 'local' });
+      const { vault } = await startNode('leader');
+      await advanceTo(2.01);
+      vault.leaderships = [STANDBY];
+      await advanceTo(3.01);
+
+      bucket.objects.delete(`snaps/${snapshotNamesIn(bucket)[1]}`);
+
+      await advanceTo(4.01);
+      expect(sent).toEqual(['leader: missing']);
+    });
   });
 
   it('is sent by the whole daemon, even right after its start', async () => {

@@ -140,6 +140,13 @@ describe('a group', () => {
     expect(changedGroups(root, GROUPS)).toEqual(changed);
   });
 
+  it('runs again after a failure, even if it has passed with the same files before', async () => {
+    const root = await createRepository({ 'test/unit/a.test.js': 'it("fails", () => expect(1).toBe(2))' });
+    for (const [name, group] of Object.entries(GROUPS)) recordPassed(root, name, fingerprintOf(root, group));
+    expect((await runGroups(root)).code).toBe(1);
+    expect(changedGroups(root, GROUPS)).toEqual(['unit']);
+  });
+
   it('runs again if its code is edited while its tests run', async () => {
     const edit = "(await import('node:fs')).writeFileSync(import.meta.dirname + '/../../src/main.js', 'new')";
     const root = await createRepository({ 'test/unit/a.test.js': `it('edits', async () => ${edit})` });

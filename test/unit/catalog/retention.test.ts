@@ -67,6 +67,13 @@ describe('a retention plan', () => {
     expect(removedNames(snapshots, { daily: 2 })).toEqual([]);
   });
 
+  it('does not let a missing snapshot displace a verified one that was written again', () => {
+    const touched = snapshotAt('2026-01-01T08:00:00Z', { checked_at: 'never' });
+    // This snapshot was taken four hours later.
+    const missing = ['raft_snapshot-1767268800000000000.snap'];
+    expect(removedNames([snapshotAt('2026-01-02'), touched], { daily: 2 }, { missing })).toEqual([]);
+  });
+
   it('keeps a protected snapshot until its protection ends', () => {
     const until = '2027-07-01T00:00:00.000Z';
     const name = 'raft_snapshot-1767268800000000000.snap';

@@ -96,7 +96,8 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   await waitForSnapshots(minio, 0, 1);
   // The next snapshot can become due before the first run has ended.
   outages.push({ fromMs: begunMs, toMs: Date.now() + INTERVAL_MS });
-  await waitForSnapshots(minio, 0, 3);
+  // The disruptions leave few ordinary intervals between them, so most of those are here.
+  await waitForSnapshots(minio, 0, 9);
   const first = await leaderHost();
 
   // The bucket hangs.

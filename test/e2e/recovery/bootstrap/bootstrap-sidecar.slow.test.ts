@@ -101,19 +101,22 @@ async function takeSnapshot(): Promise<string> {
 }
 
 /** Starts an empty node with the lost cluster's seal. */
-async function startNode(nodeId: string): Promise<VaultNode> {
+async function startNode(nodeId: string, performanceMultiplier = 1): Promise<VaultNode> {
   const extraConfig = await readFile(lost.sealFile, 'utf8');
-  const node = await emptyVaultForTest({ nodeId, extraConfig, hasAutopilot: true });
+  const node = await emptyVaultForTest({ nodeId, extraConfig, performanceMultiplier, hasAutopilot: true });
   node.adopt(lost.source);
   return node;
 }
 
 /** Starts three empty nodes. The second and third keep trying to join the first, as with `retry_join`. */
 async function startNodes(): Promise<readonly [VaultNode, VaultNode, VaultNode]> {
+  // A leader seals itself if it loses its role during a restore. With the shortest timeouts, that happens as soon
+  // as a busy machine delays the other nodes by half a second.
+  const performanceMultiplier = 10;
   const [first, ...otherNodes] = await Promise.all([
-    startNode('new-0'),
-    startNode('new-1'),
-    startNode('new-2'),
+    startNode('new-0', performanceMultiplier),
+    startNode('new-1', performanceMultiplier),
+    startNode('new-2', performanceMultiplier),
   ]);
   for (const node of otherNodes)
     await node.request('PUT', 'sys/storage/raft/join', { leader_api_addr: first.address, retry: true });

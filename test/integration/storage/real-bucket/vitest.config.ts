@@ -2,7 +2,8 @@ import { defineConfig } from 'vitest/config';
 import { summaryReporter } from '../../../../scripts/summary.ts';
 import base from '../../../../vitest.config.ts';
 
-const { projects: _projects, ...sharedSettings } = base.test ?? {};
+// The global setup would hide the credentials for the bucket.
+const { projects: _projects, globalSetup: _globalSetup, ...sharedSettings } = base.test ?? {};
 
 export default defineConfig({
   test: {

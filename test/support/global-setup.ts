@@ -3,7 +3,6 @@
 import { rmSync } from 'node:fs';
 import { chmod, mkdtemp } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { offerSharedServers } from './servers/shared-servers.ts';
 
 /** Prepares a run, and returns the function that stops its servers. */
@@ -26,7 +25,7 @@ export async function setup(): Promise<() => Promise<void>> {
  * name is short, because the path of a Unix socket has at most 107 bytes.
  */
 async function createTemporaryDirectory(): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'vs-'));
+  const directory = await mkdtemp(`${tmpdir()}/`);
   // It has the same mode as /tmp, because some tests run programs as other users.
   await chmod(directory, 0o1777);
   // Vitest skips the teardown after Ctrl-C, but still exits in order.

@@ -66,7 +66,8 @@ export function spawnIsolated(command: readonly string[], options: IsolationOpti
   const hostsLines = ['127.0.0.1 localhost', ...hostNames.map((name) => `${innerIpOf(name)} ${name}`)];
 
   const apiRoute: RelayRoute = [{ path: apiSocketPath(directory) }, API_ADDRESS];
-  const syslogRoute: RelayRoute = [{ path: `${directory}/data/log` }];
+  // The relays run in `directory`. The absolute path could be too long for a socket.
+  const syslogRoute: RelayRoute = [{ path: 'data/log' }];
   const innerRoutes = [apiRoute, syslogRoute];
   const outerRelays: Server[] = [];
   for (const [index, { host, port }] of targets.entries()) {

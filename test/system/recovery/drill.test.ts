@@ -303,6 +303,15 @@ it('works if the state directory is a symbolic link, as it is for the drill time
   expect(output, output.stderr).toMatchObject({ code: 0, rows: [{ result: 'restored and read' }] });
 });
 
+it('works if the path of the state directory leaves just enough room for a socket', async () => {
+  // The drill appends 50 characters and its process ID. The socket's path then has about 103 of 107 bytes.
+  const spool_path = `${await scratchDirectory()}/`.padEnd(53 - String(process.pid).length, 'x');
+  const fixture = await createRecoveryFixture(node, { spool_path });
+  await fixture.take();
+  const output = await runDrill(fixture);
+  expect(output, output.stderr).toMatchObject({ code: 0, rows: [{ result: 'restored and read' }] });
+});
+
 it('follows a link to the binary, and reports one that does not exist', async () => {
   const link = `/usr/local/bin/linked-${process.pid}`;
   const fixture = await createRecoveryFixture(node, { drill: { server: link } });

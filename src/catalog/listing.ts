@@ -11,7 +11,7 @@ import { hasCode, SnapshotError } from '../errors.ts';
 import {
   damageKey,
   isDrillRecord,
-  isLegacyFile,
+  isHoldFile,
   manifestFolder,
   revisionOf,
   snapshotNameOf,
@@ -49,8 +49,8 @@ export interface Listing {
   readonly drills: readonly string[];
   /** The stored catalogs, latest first. */
   readonly catalogs: readonly CatalogFile[];
-  /** The names of the files that only version 1.1 of this program writes. */
-  readonly oldFiles: readonly string[];
+  /** The names of the files with which version 1 of this program protected snapshots from retention. */
+  readonly holdFiles: readonly string[];
   /** The error for each snapshot whose manifest these credentials cannot read, by the snapshot's name. */
   readonly denied: ReadonlyMap<string, SnapshotError>;
 }
@@ -120,13 +120,13 @@ export async function listSnapshots(
     leftovers: findLeftovers(files),
     drills: files.drills,
     catalogs: files.catalogs,
-    oldFiles: files.oldFiles,
+    holdFiles: files.holdFiles,
     denied,
   };
 }
 
 /** The files at a destination by their kind, before any of them is read. */
-interface ListedFiles extends Pick<Listing, 'drills' | 'catalogs' | 'oldFiles'> {
+interface ListedFiles extends Pick<Listing, 'drills' | 'catalogs' | 'holdFiles'> {
   /** The objects that are named like snapshots, by name. */
   readonly snapshots: ReadonlyMap<string, ListedObject>;
   /** The manifest and the markers of each snapshot, by the snapshot's name. */
@@ -157,12 +157,12 @@ async function listFiles(
   const metadata = new LatestByName<readonly ListedObject[]>();
   const drills = new LatestByName<undefined>();
   const catalogs = new LatestByName<CatalogFile>();
-  const oldFiles = new LatestByName<undefined>();
+  const holdFiles = new LatestByName<undefined>();
   for await (const file of storage.list(manifestFolder(prefix), signal)) {
     const name = baseName(file.key);
     const revision = revisionOf(name);
     if (revision !== undefined) catalogs.add(name, toCatalogFile(revision, file));
-    if (isLegacyFile(name)) oldFiles.add(name, undefined);
+    if (isHoldFile(name)) holdFiles.add(name, undefined);
     if (isDrillRecord(name)) drills.add(name, undefined);
     const snapshotName = snapshotNameOf(name);
     if (snapshotName && isWanted(snapshotName))
@@ -175,7 +175,7 @@ async function listFiles(
     if (isWanted(name)) snapshots.add(name, object);
   }
 
-  for (const map of [metadata, snapshots, drills, catalogs, oldFiles]) map.trim();
+  for (const map of [metadata, snapshots, drills, catalogs, holdFiles]) map.trim();
   const cutoffNames = [metadata.cutoffName, snapshots.cutoffName].filter((name) => name !== undefined);
   return {
     snapshots,
@@ -183,7 +183,7 @@ async function listFiles(
     cutoffName: cutoffNames.sort().at(-1),
     drills: [...drills.keys()].sort(),
     catalogs: [...catalogs.values()].sort((a, b) => b.revision - a.revision),
-    oldFiles: [...oldFiles.keys()],
+    holdFiles: [...holdFiles.keys()],
   };
 }
 

@@ -13,8 +13,8 @@ import { type Manifest, ManifestSchema, NO_CANARY_NOTE } from './manifest.ts';
 const ManifestSummarySchema = v.object({
   ...v.omit(ManifestSchema, ['raft_servers', 'recipients', 'canary', 'records', 'engines', 'mounts', 'notes'])
     .entries,
-  /** The IDs of the raft nodes. A state file from version 1.1 does not have them. */
-  raft_nodes: v.optional(v.array(v.string()), []),
+  /** The IDs of the raft nodes. */
+  raft_nodes: v.array(v.string()),
   /** Whether `restore` or `recover` took the snapshot without a daemon, possibly on a standby's host. */
   is_saved_by_recovery: v.optional(v.literal(true)),
 });

@@ -1,9 +1,7 @@
 // Compares the counts in manifests, to find the secrets engines that have lost more than half of their data.
 //
 // A manifest has two counts for each engine. `records` has all its storage entries, and `engines` has only
-// its data, without old KV versions, cubbyholes and bookkeeping. Version 1.1 of this program wrote only
-// `records`. So if either of two compared manifests is from 1.1, their `records` are compared, with enough
-// tolerance for the entries that are not data.
+// its data, without old KV versions, cubbyholes and bookkeeping.
 
 import * as v from 'valibot';
 import { Count, type Parsed } from '../../base/schema.ts';
@@ -27,10 +25,7 @@ export const LossSchema = v.object({
   mount: Id,
   before: Count,
   after: Count,
-  /**
-   * What `before` and `after` count. Version 1.1 of this program did not store the unit, and always counted
-   * storage entries.
-   */
+  /** What `before` and `after` count. Version 2.0 can have stored null, which means storage entries. */
   unit: orNull(v.picklist(['secrets', 'entries'])),
 });
 export type Loss = Parsed<typeof LossSchema>;
@@ -58,13 +53,6 @@ const MIN_RECORDS = 20;
  * records.
  */
 const MIN_KV_V2_SECRETS = MIN_RECORDS / 2;
-/** A secrets engine that never had data has up to this many records. */
-const MAX_BOOKKEEPING_RECORDS = 5;
-/**
- * The records of a KV version 2 engine can shrink by this factor without a lost secret. If `max_versions` is
- * lowered from its default of 10 to 1, a secret has 2 records instead of 11.
- */
-const MAX_SHRINK_FACTOR_OF_KV_V2 = 11 / 2;
 
 /**
  * Finds the secrets engines that have less than half of the data that they had in an earlier snapshot. The
@@ -88,10 +76,7 @@ export function findLosses(
     let latest: Loss | undefined;
     let largest: Loss | undefined;
     for (const manifest of earlier) {
-      const hasDataCounts = manifest.engines !== null && current.engines !== null;
-      const loss = hasDataCounts
-        ? compareData(engine, manifest, current)
-        : compareRecords(engine, manifest, current);
+      const loss = compareData(engine, manifest, current);
       if (loss === undefined) continue;
       latest ??= loss;
       if (largest === undefined || loss.before > largest.before) largest = loss;
@@ -109,9 +94,6 @@ function identifyEngine(uuid: string, latestFirst: readonly Counts[]): Engine {
     if (type === 'other') type = engines?.[uuid]?.type ?? 'other';
     if (mounts[uuid] !== undefined) paths.push(mounts[uuid]);
   }
-  // Vault reserves this path for the cubbyhole engine. The path can be the only sign of that type: manifests
-  // of version 1.1 record no types, and newer manifests have no type for an engine that is empty.
-  if (paths.includes('cubbyhole/')) type = 'cubbyhole';
   return { uuid, type, paths };
 }
 
@@ -133,7 +115,6 @@ function matchesPath(pattern: string, path: string): boolean {
   return new RegExp(`^${escaped.join('[^/]*')}/`).test(path);
 }
 
-/** Compares two manifests that both count the data of each engine. */
 function compareData(engine: Engine, earlier: Counts, current: Counts): Loss | undefined {
   const { uuid, type } = engine;
   const before = dataIn(earlier, uuid);
@@ -149,25 +130,6 @@ function compareData(engine: Engine, earlier: Counts, current: Counts): Loss | u
 
   const unit = type === 'kv-v1' || type === 'kv-v2' ? 'secrets' : 'entries';
   return { name: earlier.name, mount: labelOf(engine, earlier), before, after, unit };
-}
-
-/**
- * Compares the numbers of all storage entries of an engine. This is used if either manifest is from version
- * 1.1 of this program, which has no separate count of the engine's data.
- */
-function compareRecords(engine: Engine, earlier: Counts, current: Counts): Loss | undefined {
-  const { uuid, type, paths } = engine;
-  const before = recordsIn(earlier, uuid);
-  const after = recordsIn(current, uuid);
-  if (before <= after * (type === 'kv-v2' ? MAX_SHRINK_FACTOR_OF_KV_V2 : 2)) return undefined;
-
-  // Neither the path nor the type of this engine is known, and it is empty now. It might be the cubbyhole
-  // engine after all tokens have expired, which is no mass deletion.
-  if (after === 0 && paths.length === 0 && type === 'other') return undefined;
-  const minimum = isUnmounted(engine, current) ? MAX_BOOKKEEPING_RECORDS + 1 : MIN_RECORDS;
-  if (before < minimum) return undefined;
-
-  return { name: earlier.name, mount: labelOf(engine, earlier), before, after, unit: 'entries' };
 }
 
 /**
@@ -199,8 +161,8 @@ function labelOf({ uuid, paths }: Engine, held: Counts): string {
 export function describeLosses(losses: readonly Loss[]): readonly string[] {
   const descriptions: { readonly lost: number; readonly text: string }[] = [];
   for (const [mount, lossesOfMount] of Map.groupBy(losses, (loss) => loss.mount)) {
-    // After an upgrade from version 1.1, an engine can have one loss that counts storage entries and another
-    // that counts secrets. Prefer the number of secrets, which means more to an operator.
+    // KV version 1 is only counted in secrets while `sys/mounts` can be read, so the losses of one engine can
+    // have different units. Prefer the number of secrets, which means more to an operator.
     const inSecrets = lossesOfMount.filter(({ unit }) => unit === 'secrets');
     const described = inSecrets.length > 0 ? inSecrets : lossesOfMount;
     const before = Math.max(...described.map((loss) => loss.before));

@@ -60,9 +60,15 @@ export async function checkForMassDeletion(
   const selected = new Set([previous, lastChecked, ...sampleOfPastDay(earlier, rules)]);
   const compared = earlier.filter((snapshot) => selected.has(snapshot));
 
-  const read = async ({ name }: StoredSnapshot) =>
-    (await ignoreCodes(readManifest(folder, name, signal), ...UNUSABLE_FILE_CODES, 'storage_denied'))
-      ?.manifest;
+  const read = async ({ name }: StoredSnapshot) => {
+    const file = await ignoreCodes(
+      readManifest(folder, name, signal),
+      ...UNUSABLE_FILE_CODES,
+      'storage_denied',
+    );
+    // A manifest without `engines` has nothing to compare, so it counts as unreadable.
+    return file?.manifest.engines ? file.manifest : undefined;
+  };
   const [current, ...earlierManifests] = await inParallel([latest, ...compared], read, signal);
   const manifests = earlierManifests.filter((manifest) => manifest !== undefined);
   const isComplete = current !== undefined && manifests.some(({ name }) => name === lastChecked.name);

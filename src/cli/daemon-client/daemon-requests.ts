@@ -37,8 +37,7 @@ const ClusterStatusSchema = v.object({
   destinations: v.array(DestinationRowSchema),
   last_drill: v.optional(LastDrillSchema),
   emergency_kit: v.optional(v.string()),
-  /** A daemon of version 1.1 sends no notes. */
-  notes: v.optional(v.array(v.string()), []),
+  notes: v.array(v.string()),
 });
 
 const StatusResponse = v.object({ now: DateString, clusters: v.array(ClusterStatusSchema) });

@@ -60,9 +60,8 @@ export function retentionJob(cluster: Cluster): Job {
           const { message: reason, advice } = pauseReason;
           const fields = { event: 'retention_paused', reason, advice };
           log.warn(fields, 'retention is paused until this is resolved');
-          // `refused` means that the clock is wrong or that no snapshot is verified. Fail the job then, so
-          // that the pause causes an alert. The other reasons for a pause, a clone of the cluster and an
-          // invalid `frequency` setting, already cause separate alerts.
+          // A clone of the cluster and an invalid `frequency` setting already cause separate alerts. The
+          // other reasons for a pause have the code `refused`. Fail the job then, so that they cause one, too.
           if (pauseReason.code === 'refused') throw pauseReason;
         }
         const remainingMs = Date.parse(due_at) - clock.now().getTime();

@@ -95,7 +95,7 @@ const LastSnapshotSchema = v.object({
 export type LastSnapshot = Parsed<typeof LastSnapshotSchema>;
 
 /** A destination and its snapshots. */
-export const DestinationStateSchema = v.object({
+const DestinationStateSchema = v.object({
   ...CatalogMemorySchema.entries,
   name: v.string(),
   location: v.string(),
@@ -176,11 +176,8 @@ const JobStateSchema = v.object({
    * slow destination.
    */
   started_at: v.union([DateString, v.literal('')]),
-  /**
-   * The end of the latest run, or undefined while it is in progress. Version 1.1 could also save an empty
-   * string before the first run.
-   */
-  ended_at: v.optional(v.union([DateString, v.literal('')])),
+  /** The end of the latest run, or undefined while it is in progress. */
+  ended_at: v.optional(DateString),
   /** The start of the last run after which the job had no failure at any destination. */
   succeeded_at: v.optional(DateString),
   /** The number of consecutive failed runs. */

@@ -51,8 +51,7 @@ export class SavedFile {
       file = await path();
       const json = parseJson(await unlessFileSystemHangs(file, () => readFile(file, 'utf8')));
       const { sum, ...saved } = parse(JsonObject, json, damagedError);
-      // Accept a file without a checksum, because version 1.0 of this program saved none.
-      if (sum !== undefined && sum !== checksumOf(saved)) throw damagedError('wrong checksum');
+      if (sum !== checksumOf(saved)) throw damagedError('wrong checksum');
       return parse(schema, saved, damagedError);
     } catch (thrown) {
       if (!file || isFileSystemError(thrown, 'ENOENT')) return undefined;

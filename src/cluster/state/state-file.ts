@@ -1,14 +1,10 @@
 import * as v from 'valibot';
-import type { Parsed } from '../../base/schema.ts';
-import { toFileList } from '../../catalog/catalog.ts';
 import { SnapshotError } from '../../errors.ts';
-import { takenAt } from '../../snapshot/name.ts';
 import { type Cluster, locationsOf } from '../cluster.ts';
 import {
   type ClusterState,
   ClusterStateSchema,
   type DestinationState,
-  DestinationStateSchema,
   type JobState,
   toTime,
   withLocations,
@@ -18,8 +14,6 @@ import { initialState } from './refresh-state.ts';
 import type { SavedFile } from './saved-file.ts';
 
 const FORMAT = 2;
-/** The format that version 1.1 of this program wrote. */
-const FORMAT_WITHOUT_CATALOG = 1;
 /**
  * At most this many snapshots are saved per destination. The manifests of older snapshots are read again
  * after a restart.
@@ -35,41 +29,13 @@ const SavedStateSchema = v.omit(ClusterStateSchema, [
   'leads_without_gap_since',
 ]);
 
-/** A destination in the state of version 1.1. */
-const OldDestinationSchema = v.object({
-  ...v.pick(DestinationStateSchema, [
-    'name',
-    'location',
-    'is_own',
-    'since',
-    'listed_at',
-    'snapshots',
-    'missing_since',
-    'last',
-    'scheduled_from',
-    'due_at',
-    'overdue_at',
-    'last_drill',
-  ]).entries,
-  /** Version 1.1 saved whole snapshots here, not names. */
-  missing: v.array(v.object({ name: v.string() })),
-});
-
-const HEADER_FIELDS = {
-  fingerprint: v.string(),
-  /** The location of each destination, by its name. */
-  at: v.record(v.string(), v.string()),
-};
-
 const StateFileSchema = v.variant('format', [
-  v.object({ format: v.literal(FORMAT), ...HEADER_FIELDS, state: SavedStateSchema }),
   v.object({
-    format: v.literal(FORMAT_WITHOUT_CATALOG),
-    ...HEADER_FIELDS,
-    state: v.object({
-      ...SavedStateSchema.entries,
-      destinations: v.array(OldDestinationSchema),
-    }),
+    format: v.literal(FORMAT),
+    fingerprint: v.string(),
+    /** The location of each destination, by its name. */
+    at: v.record(v.string(), v.string()),
+    state: SavedStateSchema,
   }),
   // A higher format number means that a later version of this program has written the file. Such a file is
   // ignored without a warning.
@@ -90,13 +56,11 @@ export function openStateFile(cluster: Cluster, fingerprint: string, file: Saved
     async load(): Promise<ClusterState> {
       const saved = await file.load(StateFileSchema);
       if (!saved || !('state' in saved)) return initial;
-      const destinations =
-        saved.format === FORMAT ? saved.state.destinations : saved.state.destinations.map(upgradeDestination);
       const loaded = {
         ...initial,
         ...saved.state,
         cluster: cluster.name || saved.state.cluster,
-        destinations: withInterruptedAliases({ jobs: saved.state.jobs, destinations }, cluster),
+        destinations: withInterruptedAliases(saved.state, cluster),
         jobs: failInterruptedRuns(saved.state.jobs),
       };
       const state = withLocations(loaded, saved.at, locationsOf(cluster), cluster.clock.now().toISOString());
@@ -108,20 +72,6 @@ export function openStateFile(cluster: Cluster, fingerprint: string, file: Saved
       await file.save({ format: FORMAT, fingerprint, at: locations, state: toSavedState(state) });
     },
   };
-}
-
-/**
- * Converts a destination from the state of version 1.1. The snapshots that version 1.1 had seen or reported
- * as missing are still expected at the destination. That version saved fewer fields of each manifest, so the
- * manifests have to be read again. Dropping `sum`, which marks a saved manifest as current, causes that. For
- * a snapshot whose manifest has moved to an archive tier, the saved manifest still counts.
- */
-function upgradeDestination(old: Parsed<typeof OldDestinationSchema>): DestinationState {
-  const snapshots = old.snapshots.map(({ sum: _, ...snapshot }) => snapshot);
-  const missing = old.missing.map(({ name }) => name).filter((name) => takenAt(name));
-  const verified = snapshots.filter(({ state, name }) => state === 'verified' && takenAt(name));
-  const seen = toFileList([...missing, ...verified.map(({ name }) => name)]);
-  return { ...old, snapshots, seen, missing };
 }
 
 /**

@@ -25,16 +25,10 @@ export const OpenAlertSchema = v.object({
    * such as the number of missing snapshots, that was sent with it.
    */
   reported: v.record(v.string(), v.number()),
-  /**
-   * Whether the alert was sent with the level `failing` since `reminded_at`. A file from version 1.1 lacks
-   * this field.
-   */
-  reported_failing: v.optional(v.boolean()),
-  /**
-   * When the problem that was last sent began. It can be later than `alert.since`, which never changes. A file
-   * from version 1.1 lacks this field.
-   */
-  reported_since: v.optional(DateString),
+  /** Whether the alert was sent with the level `failing` since `reminded_at`. */
+  reported_failing: v.boolean(),
+  /** When the problem that was last sent began. It can be later than `alert.since`, which never changes. */
+  reported_since: DateString,
 });
 export type OpenAlert = Parsed<typeof OpenAlertSchema>;
 
@@ -95,7 +89,7 @@ export function compareAlerts(
       alert,
       reminded_at: updated?.reminded_at ?? now.toISOString(),
       reported: { ...updated?.reported, [alert.code]: highestCount },
-      reported_failing: alert.level === 'failing' || (updated !== undefined && wasReportedAsFailing(updated)),
+      reported_failing: alert.level === 'failing' || (updated?.reported_failing ?? false),
       reported_since: current.since,
     });
   }
@@ -184,7 +178,7 @@ function chooseNoticeKind(
   if (!previous) return 'new';
   // The difference is negative if the clock was set back.
   if (Math.abs(now.getTime() - Date.parse(previous.reminded_at)) >= DAY_MS) return 'reminder';
-  if (level === 'failing' && !wasReportedAsFailing(previous)) return 'update';
+  if (level === 'failing' && !previous.reported_failing) return 'update';
   if (isLaterLoss(current, previous)) return 'update';
   const reportedCount = previous.reported[code];
   return reportedCount === undefined || count > reportedCount ? 'update' : 'unchanged';
@@ -194,10 +188,6 @@ function chooseNoticeKind(
  * Whether an alert that counts losses is about a later loss than the one that was sent. The count alone
  * misses this if the old loss was accepted and a new one appeared between two checks, as with `--once`.
  */
-function isLaterLoss({ count, since }: Alert, { reported_since, alert }: OpenAlert): boolean {
-  return count !== undefined && since > (reported_since ?? alert.since);
-}
-
-function wasReportedAsFailing({ reported_failing, alert }: OpenAlert): boolean {
-  return reported_failing ?? alert.level === 'failing';
+function isLaterLoss({ count, since }: Alert, { reported_since }: OpenAlert): boolean {
+  return count !== undefined && since > reported_since;
 }

@@ -107,8 +107,7 @@ async function findInManifests(
     const manifest = (await ignoreFailure(readManifests(signal), signal))?.manifest;
     for (const [uuid, mount] of Object.entries(manifest?.mounts ?? {})) {
       if (mount !== withNamespace(live, path) || enabledUuids.has(uuid)) continue;
-      // The type is unknown if the manifest is from version 1.1 of this program, or if the engine has no
-      // records.
+      // The type is unknown if the manifest lacks `engines`, or if the engine has no records.
       if (!manifest?.engines || !manifest.records[uuid]) return undefined;
       return { snapshotName: name, uuid, isKv: manifest.engines[uuid]?.type.startsWith('kv-') ?? false };
     }

@@ -173,26 +173,6 @@ describe.each([
   });
 });
 
-it('reports only the real deletion if the previous manifest is from version 1.1', async () => {
-  const { node, takeSnapshot, findLosses, remove, writeSecrets, fillCubbyholes, revoke } =
-    await startFixture(USUAL_POLICY);
-  for (const path of ['secret', 'unused', 'disabled']) await node.write(`sys/mounts/${path}`, KV_V2);
-  await node.write('unused/config', { max_versions: 3 });
-  await repeat(6, () => writeSecrets('secret/data', 10));
-  await writeSecrets('disabled/data', 3);
-  const tokens = await fillCubbyholes();
-  const { manifestFile } = await takeSnapshot();
-  // Version 1.1 did not write the field `engines`.
-  const { engines: _, ...oldFields } = JSON.parse(await readFile(manifestFile, 'utf8'));
-  await writeFile(manifestFile, JSON.stringify(oldFields));
-
-  await node.write('secret/config', { max_versions: 1 });
-  await writeSecrets('secret/data', 10);
-  await revoke(tokens);
-  for (const path of ['unused', 'disabled']) await remove(`sys/mounts/${path}`);
-  expect(await findLosses()).toEqual(['disabled/ lost 10 of 10 storage entries']);
-});
-
 describe('mass_deletion.ignore', () => {
   const IGNORE = { mass_deletion: { ignore: ['pr-*', 'team/tmp/'] } };
 

@@ -1,12 +1,9 @@
 // Tests that forged or deleted files at a signed destination cannot end an alert or a snapshot's protection.
-// Some tests forge the files of version 1.1: `findings.json`, and holds, which protect a snapshot from
-// retention.
 
-import { readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { readFile, rm, writeFile } from 'node:fs/promises';
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import { nameSnapshot, takenAt } from '../../../src/snapshot/name.ts';
+import { takenAt } from '../../../src/snapshot/name.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost, topicsOf } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
@@ -112,44 +109,6 @@ describe('an attacker who can write to a destination, but has no signing key,', 
     expect(await host.topics()).toEqual(['mass_deletion']);
   });
 
-  it('cannot stop retention or fill the state file with an unsigned findings.json', async () => {
-    const attacked = await SnapshotDirectory.create();
-    const untouched = await SnapshotDirectory.create();
-    const host = await ProgramHost.create(vault, {
-      local_storage: [
-        { name: 'attacked', path: attacked.path },
-        { name: 'other', path: untouched.path },
-      ],
-      signing_key: await createSigningKey(),
-    });
-    await host.takeScheduledSnapshots(2);
-    const stored = await attacked.snapshots();
-    const bytesBefore = await totalBytesIn(host.stateDirectory);
-    const invented = Array.from({ length: 100 }, (_, index) =>
-      nameSnapshot(new Date(Date.UTC(2020, 0, index))),
-    );
-    const missing = [...stored, ...invented].map((name) => {
-      const hold = { name, until: '2999-01-01T00:00:00.000Z', losses: [], found_at: null, accepted_at: null };
-      return { name, taken_at: takenAt(name), stored_at: takenAt(name), size: 1, hold };
-    });
-    const findings = {
-      destination: 'attacked',
-      missing,
-      unexpected: stored,
-      missing_drills: [],
-      accepted_at: null,
-    };
-
-    await attacked.writeRecord('findings.json', findings);
-    await host.configure({ retain: 1 });
-    const latest = await host.takeSnapshot();
-
-    expect(await attacked.snapshots()).toEqual([latest]);
-    expect(await untouched.snapshots()).toEqual([latest]);
-    expect(await totalBytesIn(host.stateDirectory)).toBeLessThan(2 * bytesBefore);
-    expect(host.alerts).toEqual([]);
-  });
-
   it('cannot make a repaired snapshot count as damaged by putting its old marker back', async () => {
     const directory = await SnapshotDirectory.create();
     const host = await ProgramHost.create(vault, {
@@ -175,9 +134,3 @@ describe('an attacker who can write to a destination, but has no signing key,', 
     expect(topicsOf(problems)).toEqual([]);
   });
 });
-
-async function totalBytesIn(directory: string): Promise<number> {
-  let bytes = 0;
-  for (const file of await readdir(directory)) bytes += (await stat(join(directory, file))).size;
-  return bytes;
-}

@@ -1,9 +1,6 @@
-// Tests that the daemon takes over the files of version 1.1, which had no catalog. That version protected a
-// snapshot from retention with a separate file, called a hold.
+// Tests what becomes of the files that earlier versions have left at a destination and in a state directory.
 
 import { describe, expect, it } from 'vitest';
-import { DAY_MS } from '../../../src/base/units.ts';
-import { takenAt } from '../../../src/snapshot/name.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
@@ -14,111 +11,84 @@ const FAR_FUTURE = '2099-01-01T00:00:00.000Z';
 
 const { vault } = await sharedVault();
 
-const timeOf = (name: string) => takenAt(name)!.toISOString();
+/** Sets up a host without state, whose destination has one snapshot of version 1.1. */
+async function createVersion11Snapshot(key?: { readonly file: string }) {
+  const directory = await SnapshotDirectory.create();
+  const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 1, signing_key: key });
+  const old = await host.takeSnapshot();
+  await host.loseState();
+  const oldDestination = new Version11Destination(directory, key?.file);
+  await oldDestination.downgrade();
+  return { directory, host, old, oldDestination };
+}
 
-describe('an upgrade from version 1.1', () => {
-  it.each([
-    { signing: 'with a signing key', isSigned: true },
-    { signing: 'without a signing key', isSigned: false },
-  ])('keeps the snapshots, their protections and the open alerts, $signing', async ({ isSigned }) => {
+describe('a snapshot of version 1.1', () => {
+  it('is kept for a week, because it cannot be checked for a mass deletion', async () => {
     const engine = await createEngine(vault);
-    const directory = await SnapshotDirectory.create();
-    const key = isSigned ? await createSigningKey() : undefined;
-    const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 10, signing_key: key });
-    const [kept = '', missing = '', beforeDeletion = ''] = await host.takeSnapshots(3);
+    const { directory, host, old } = await createVersion11Snapshot();
     await engine.deleteSecrets();
-    const afterDeletion = await host.takeSnapshot();
-    await directory.delete(missing);
-    await host.loseState();
-    const oldDestination = new Version11Destination(directory, key?.file);
-    await oldDestination.downgrade();
-    await oldDestination.writeHold(kept, { until: FAR_FUTURE });
-    // The snapshots cannot show this loss, so it must come from the hold.
-    const losses = [{ mount: 'payments/', before: 300, after: 2 }];
-    await oldDestination.writeHold(beforeDeletion, { losses, found_at: timeOf(afterDeletion) });
-    await oldDestination.writeFindings(missing);
-    await oldDestination.writeState(host.stateDirectory, vault.address, missing);
-
-    const first = await host.takeSnapshot();
-
-    const { rows, problems } = await host.run('list');
-    expect(rows).toMatchObject([
-      { name: first, state: 'verified' },
-      { name: afterDeletion, state: 'verified' },
-      { name: beforeDeletion, state: 'verified', kept_until: 'acceptance' },
-      { name: kept, state: 'verified', kept_until: FAR_FUTURE },
-    ]);
-    expect(problems).toMatchObject([
-      { topic: 'missing', message: expect.stringContaining('1 snapshot is missing') },
-      { topic: 'mass_deletion', message: expect.stringContaining('payments/ lost 298 of 300') },
-    ]);
-
-    await host.accept('missing');
-    await host.configure({ retain: 1 });
-    const second = await host.takeSnapshot();
-    expect(await directory.snapshots()).toEqual([kept, beforeDeletion, second]);
-
-    await host.accept('mass-deletion');
-    await host.takeSnapshot();
-    expect(await host.problems()).toEqual([]);
-  });
-
-  it('still reports a missing snapshot that was protected, however old it is', async () => {
-    const directory = await SnapshotDirectory.create();
-    const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 1 });
-    const missing = await directory.backdate(await host.takeSnapshot(), DAY_MS);
-    await directory.delete(missing);
-    await host.loseState();
-    const oldDestination = new Version11Destination(directory, undefined);
-    await oldDestination.downgrade();
-    await oldDestination.writeFindings(missing, { until: FAR_FUTURE });
 
     await host.takeSnapshot();
-    expect(await host.topics()).toEqual(['missing']);
-
-    await host.accept('missing');
-    expect(await host.problems()).toEqual([]);
-  });
-
-  it('does not report an accepted mass deletion again, and deletes snapshots whose holds have ended', async () => {
-    const engine = await createEngine(vault);
-    const directory = await SnapshotDirectory.create();
-    const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 10 });
-    const [expired = '', beforeDeletion = ''] = await host.takeSnapshots(2);
-    await engine.deleteSecrets();
-    const time = timeOf(await host.takeSnapshot());
-    await host.loseState();
-    const oldDestination = new Version11Destination(directory, undefined);
-    await oldDestination.downgrade();
-    await oldDestination.writeHold(expired, { until: time });
-    const losses = [{ mount: engine.path, before: 24, after: 0 }];
-    await oldDestination.writeHold(beforeDeletion, { losses, found_at: time, accepted_at: time });
-
-    await host.configure({ retain: 1 });
     const latest = await host.takeSnapshot();
 
-    expect(await host.problems()).toEqual([]);
-    expect(await directory.snapshots()).toEqual([latest]);
-    // The next run deletes the files that no longer belong to a snapshot.
-    await host.takeSnapshot();
-    expect(await directory.records(/\.hold\.json$/)).toEqual([]);
+    expect(await directory.snapshots()).toEqual([old, latest]);
+    expect(await host.run('list')).toMatchObject({
+      rows: [{ name: latest }, { name: old, state: 'verified' }],
+      problems: [],
+    });
+    expect(await host.run('verify', old)).toMatchObject({ code: 0, rows: [{ result: 'intact' }] });
   });
 
-  it('keeps a snapshot whose hold cannot be trusted, until you delete that file', async () => {
-    const directory = await SnapshotDirectory.create();
-    const key = await createSigningKey();
-    const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 1, signing_key: key });
-    const held = await host.takeSnapshot();
-    await host.loseState();
-    await new Version11Destination(directory, key.file).downgrade();
-    await new Version11Destination(directory, undefined).writeHold(held, { until: FAR_FUTURE });
+  it('is kept and reported as unsigned until you sign it again', async () => {
+    const { directory, host, old } = await createVersion11Snapshot(await createSigningKey());
+
+    const latest = await host.takeSnapshot();
+    expect(await directory.snapshots()).toEqual([old, latest]);
+    expect(await host.problems()).toMatchObject([
+      { topic: 'unsigned', fix: expect.stringContaining('vault-snapshotd verify --all --sign') },
+    ]);
+
+    expect(await host.run('verify', '--all', '--sign')).toMatchObject({ code: 0 });
+    expect(await host.run('list')).toMatchObject({
+      rows: [{ name: latest }, { name: old, state: 'verified' }],
+      problems: [],
+    });
+  });
+});
+
+describe('a hold file of version 1.1', () => {
+  /** Sets up a destination with a hold file, and with a snapshot that only the pause keeps. */
+  async function pauseRetention() {
+    const { directory, host, old, oldDestination } = await createVersion11Snapshot();
+    const holdFile = await oldDestination.writeHold(old, FAR_FUTURE);
+    const names = await host.takeSnapshots(2);
+    expect(await directory.snapshots()).toEqual([old, ...names]);
+    expect((await host.run('prune')).problems).toMatchObject([
+      { message: expect.stringContaining(holdFile), fix: expect.stringContaining('run version 2.0') },
+    ]);
+    return { directory, host, old, holdFile };
+  }
+
+  it('pauses retention until version 2.0 has imported it', async () => {
+    const { directory, host, old, holdFile } = await pauseRetention();
+
+    // Version 2.0 stores the next revision with these changes, and leaves the hold file where it is.
+    const catalog = await directory.readRecord((await directory.records(/^catalog-/)).at(-1)!);
+    const protections = [{ name: old, until: FAR_FUTURE, reason: 'requested' }];
+    const imported = { ...catalog, revision: 100, protections, adopted: [holdFile] };
+    await directory.writeRecord('catalog-0000000100.json', imported);
 
     await host.takeSnapshot();
-    const second = await host.takeSnapshot();
-    expect(await directory.snapshots()).toEqual([held, second]);
+    const latest = await host.takeSnapshot();
+    expect(await directory.snapshots()).toEqual([old, latest]);
+  });
+
+  it('pauses retention until you delete it', async () => {
+    const { directory, host, old } = await pauseRetention();
 
     await directory.deleteRecords(/\.hold\.json$/);
-    const third = await host.takeSnapshot();
-    expect(await directory.snapshots()).toEqual([third]);
+
+    const latest = await host.takeSnapshot();
+    expect(await directory.snapshots()).toEqual([old, latest]);
   });
 });

@@ -1,6 +1,7 @@
 // Tests how the state of a cluster survives restarts: what the state file keeps, and what happens if that
 // file is invalid or unreadable. The state file is in a real directory.
 
+import { hash } from 'node:crypto';
 import { mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
@@ -125,27 +126,18 @@ it('keeps its state after two restarts if the first run of a job was canceled', 
   expect((await file.load()).jobs.drill).toMatchObject({ started_at: '', failures: 0 });
 });
 
-it('remembers since when snapshots are missing after an upgrade from version 1.1', async () => {
-  const fixture = await createClusterFixture([destinationOf(new MemoryStorage())]);
-  const path = join(fixture.directory, 'state.json');
-  const owner = { host: 'vault-0', pid: 1, startedMs: 1 };
-  const saved = new SavedFile({ path: async () => path, owner, log: fixture.log });
-  const file = openStateFile(fixture.cluster, '', saved);
-  await file.save(await checkNow(fixture));
-  const { at, state } = JSON.parse(await readFile(path, 'utf8'));
-  const missing = [{ name: 'raft_snapshot-1700000000000000000.snap' }];
-  const destinations = [{ ...state.destinations[0], missing, missing_since: '2023-11-15T08:00:00.000Z' }];
-  await saved.save({ format: 1, fingerprint: '', at, state: { ...state, destinations } });
-
-  expect((await file.load()).destinations).toMatchObject([{ missing_since: '2023-11-15T08:00:00.000Z' }]);
-});
+function withChecksum(content: unknown): string {
+  return JSON.stringify({ ...Object(content), sum: hash('sha256', JSON.stringify(content)) });
+}
 
 it.each([
   ['', 1],
-  ['{"format":2}', 1],
+  [withChecksum({ format: 1 }), 1],
+  [withChecksum({ format: 2 }), 1],
   ['null', 1],
-  ['{"format":2,"at":{},"state":{"destinations":[{}],"jobs":{}}}', 1],
-  ['{"format":99}', 0],
+  [withChecksum({ format: 2, at: {}, state: { destinations: [{}], jobs: {} } }), 1],
+  ['{"format":99}', 1],
+  [withChecksum({ format: 99 }), 0],
 ])('replaces a state file that is invalid or from another version: %s', async (text, warningCount) => {
   const { watch, findStateFile, log } = await createWatcher();
   await watch();
@@ -178,10 +170,9 @@ it.each([
   await removeManifests();
   await watch();
   const file = await findStateFile();
-  // Leave out the checksum, which would not match the changed fields.
   const { sum: _, ...saved } = JSON.parse(await readFile(file, 'utf8'));
   for (const changed of replaceEachField(saved, replacement)) {
-    await writeFile(file, JSON.stringify(changed));
+    await writeFile(file, withChecksum(changed));
     await expect(watch(), JSON.stringify(changed)).resolves.toBeDefined();
   }
   expect(log.lines.filter(({ fields }) => fields.code === 'internal')).toEqual([]);

@@ -81,7 +81,7 @@ const EMPTY_LISTING = {
   leftovers: [],
   drills: [],
   catalogs: [],
-  oldFiles: [],
+  holdFiles: [],
   denied: new Map(),
 };
 

@@ -24,8 +24,6 @@ const cubbyhole = (records: number) => withEngine(records, { type: 'cubbyhole', 
 const pki = (count: number) => withEngine(2 + count, { type: 'other', count });
 /** Adds the engine's path, which a manifest only has if the daemon can read sys/mounts. */
 const mountedAt = (path: string, manifest: Manifest): Manifest => ({ ...manifest, mounts: { [UUID]: path } });
-/** Returns the manifest as version 1.1 would have written it: with record counts, but without `engines`. */
-const asVersion11 = (manifest: Manifest): Manifest => ({ ...manifest, engines: null });
 
 /** Returns the text of the alert, or an empty string if there is no mass deletion. */
 function describeAlert(earlier: Manifest, current: Manifest, ignored: readonly string[] = []): string {
@@ -81,49 +79,12 @@ describe('a mass deletion', () => {
   });
 });
 
-describe('a manifest of version 1.1', () => {
-  it.each([
-    ['nothing has changed', asVersion11(kvV2(40, 10)), kvV2(40, 10)],
-    ['max_versions is lowered from 10 to 1', asVersion11(kvV2(4000, 10)), kvV2(4000)],
-    ['it is the later one, and max_versions is lowered', kvV2(40, 10), asVersion11(kvV2(40))],
-    ['most cubbyholes expire', asVersion11(cubbyhole(900)), cubbyhole(1)],
-    [
-      'all cubbyholes expire',
-      asVersion11(mountedAt('cubbyhole/', cubbyhole(900))),
-      mountedAt('cubbyhole/', NO_RECORDS),
-    ],
-    ['all cubbyholes expire, without sys/mounts', asVersion11(cubbyhole(900)), NO_RECORDS],
-    ['an engine without data is disabled', asVersion11(mountedAt('kv/', kvV2(0))), NO_RECORDS],
-  ])('causes no alert if %s', (_, earlier, current) => {
-    expect(describeAlert(earlier, current)).toBe('');
-  });
-
-  it.each([
-    ['a KV v2 is emptied', asVersion11(kvV2(40)), kvV2(0), 'uuid lost 80 of 84 storage entries'],
-    ['most of a KV v1 is deleted', asVersion11(kvV1(40)), kvV1(19), 'uuid lost 21 of 40 storage entries'],
-    [
-      'a KV v1 is emptied',
-      asVersion11(mountedAt('kv/', kvV1(40))),
-      mountedAt('kv/', NO_RECORDS),
-      'kv/ lost 40 of 40 storage entries',
-    ],
-    [
-      'a small engine is disabled',
-      asVersion11(mountedAt('kv/', kvV2(1))),
-      NO_RECORDS,
-      'kv/ lost 6 of 6 storage entries',
-    ],
-  ])('shows that %s', (_, earlier, current, alert) => {
-    expect(describeAlert(earlier, current)).toBe(alert);
-  });
-
-  it('does not mix its storage entries with the secrets of a later manifest', () => {
-    const losses = findLosses([kvV2(40), asVersion11(kvV2(40))], kvV2(0), []);
-    expect(describeLosses(losses)).toEqual(['uuid lost 40 of 40 secrets']);
-  });
+it('does not mix storage entries with secrets in the description of a loss', () => {
+  const losses = [...findLosses([withEngine(50)], NO_RECORDS, []), ...findLosses([kvV1(40)], NO_RECORDS, [])];
+  expect(describeLosses(losses)).toEqual(['uuid lost 40 of 40 secrets']);
 });
 
-it('describes a loss that version 1.1 has stored in storage entries', () => {
+it('describes a loss without a unit in storage entries', () => {
   const loss = parseRecord(LossSchema, {
     name: EXAMPLE_MANIFEST.name,
     mount: 'secret/',

@@ -26,21 +26,15 @@ describe('a signature', () => {
     const signer = new Signatures({ cluster: 'shop', signingKey: OUR_KEYS.signingKey });
     const marker = await signer.sign('marker', { name: EXAMPLE_MANIFEST.name, record: 'drill' });
     expect(await verifier.findFault('marker', marker)).toBeUndefined();
-    expect(await verifier.findFault('drill', marker)).toBe('is signed as another kind of file');
-  });
-
-  it('is valid for a record of version 1.1', async () => {
-    expect(await verifier.findFault('marker', await signWithoutType({ name: 'a.snap' }))).toBeUndefined();
-  });
-
-  it('does not let a manifest of version 1.1 pass as another record, whatever fields were added to it', async () => {
-    const fields = { stored_sha256: EXAMPLE_MANIFEST.stored_sha256, until: '2030-01-01T00:00:00Z' };
-    expect(await verifier.findFault('manifest', await signWithoutType(fields))).toBeUndefined();
-    expect(await verifier.findFault('hold', await signWithoutType(fields))).toBe(
-      'is signed as another kind of file',
+    expect(await verifier.findFault('drill', marker)).toBe(
+      'is signed as another kind of file, or in an old format',
     );
-    const asCatalog = await signWithoutType({ ...fields, record: 'catalog' });
-    expect(await verifier.findFault('catalog', asCatalog)).toBe('is signed as another kind of file');
+  });
+
+  it('is not valid if it does not name the kind of record', async () => {
+    expect(await verifier.findFault('marker', await signWithoutType({ name: 'a.snap' }))).toBe(
+      'is signed as another kind of file, or in an old format',
+    );
   });
 
   it('is valid for any formatting and order of the fields', async () => {

@@ -42,6 +42,7 @@ export interface Flags {
   readonly peers?: string;
   readonly product?: string;
   readonly rehearse?: string;
+  readonly reload?: boolean;
   readonly safetySnapshot?: boolean;
   readonly sendAlert?: boolean;
   readonly settings?: boolean;

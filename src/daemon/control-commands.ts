@@ -30,6 +30,8 @@ interface DaemonView {
   readonly configurationFailures: ReadonlyMap<string, Failure>;
   /** Returns the keys of all clusters, including those with an invalid configuration. */
   listKeys(): readonly string[];
+  /** Reloads the configuration. Resolves with the reason if it is rejected. */
+  reload(): Promise<SnapshotError | undefined>;
   retryAlerts(): void;
 }
 
@@ -38,6 +40,7 @@ export function createCommands(daemon: DaemonView): Readonly<Record<string, Cont
     accept: (query) => handleAccept(daemon, query),
     once: (query) => handleOnce(daemon, query),
     refresh: (query) => handleRefresh(daemon, query),
+    reload: () => handleReload(daemon),
     snapshot: (query) => takeSnapshot(daemon, query, query.get('cluster')),
     snapshots: (query) => takeSnapshots(daemon, query),
   };
@@ -76,6 +79,12 @@ async function handleRefresh(daemon: DaemonView, query: URLSearchParams): Promis
   for (const { loop } of daemon.runners.values())
     if (!clusterName || loop.state.cluster === clusterName) loop.retryNow(jobs);
   if (jobs.includes('notify')) daemon.retryAlerts();
+  return {};
+}
+
+async function handleReload(daemon: DaemonView): Promise<object> {
+  const rejection = await daemon.reload();
+  if (rejection) throw rejection;
   return {};
 }
 

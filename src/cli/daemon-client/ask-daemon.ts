@@ -25,9 +25,32 @@ export async function askDaemon<Response>(
 ): Promise<Response | undefined> {
   const findOwner = (file: string) => findUntrustedOwnerOf(file, host);
   const configured = await findSpoolPath(findConfig(flags), findOwner).catch(() => undefined);
+  return await sendToFirstSocket(request, listStateDirectories({ configured, ...host }), kind, stop);
+}
 
+/** Makes the daemon or the watcher reload its configuration. Throws if it keeps the old one. */
+export async function requestReload(context: CommandContext, kind: 'daemon' | 'watcher'): Promise<void> {
+  const request = DAEMON_REQUESTS.reload();
+  // If the new configuration adds `spool_path`, the daemon is still in the state directory of its unit.
+  const unitDirectories = context.host.env.STATE_DIRECTORY?.split(':') ?? [];
+  const response =
+    (await askDaemon(request, context, kind)) ??
+    (await sendToFirstSocket(request, unitDirectories, kind, context.stop));
+  if (response) return;
+  throw new SnapshotError('no_daemon', `no ${kind} is running with this state directory`, {
+    advice: `if you have changed "spool_path", restart the ${kind}. If it has another configuration file, add --config FILE`,
+  });
+}
+
+/** Sends the request to the first of these state directories in which a daemon or a watcher listens. */
+async function sendToFirstSocket<Response>(
+  request: DaemonRequest<Response>,
+  directories: readonly string[],
+  kind: 'daemon' | 'watcher',
+  stop: AbortSignal,
+): Promise<Response | undefined> {
   let accessError: SnapshotError | undefined;
-  for (const directory of listStateDirectories({ configured, ...host })) {
+  for (const directory of directories) {
     try {
       const socket = controlSocketPath(directory, kind);
       const response = await sendControlRequest(socket, request.method, request.path, stop);

@@ -97,6 +97,8 @@ export const DAEMON_REQUESTS = {
   once: (query: Query) => post('once', query, OnceResponseSchema),
   /** Makes the daemon list its destinations again, and retry the failed jobs that the query names. */
   refresh: (query: Query) => post('refresh', query, v.object({})),
+  /** Makes the daemon reload its configuration. The request fails if the daemon keeps the old one. */
+  reload: () => post('reload', {}, v.object({})),
   /** Takes a snapshot of one cluster. */
   snapshot: (query: Query) => post('snapshot', query, RunResultSchema),
   /** Takes a snapshot of each cluster, and returns the outcomes with the keys of their clusters. */

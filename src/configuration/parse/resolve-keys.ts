@@ -66,11 +66,11 @@ function reportUnknownKey(block: Block, key: string, entry: Entry, diagnostics: 
   const { prefix = '', separateBlocks = [] } = block;
   const definitions = new Map(flattenKeys(block.definitions));
   const suggestion = findNearestWord(key, [...definitions.keys(), ...separateBlocks]) ?? '';
-  const message = `${positionOf(entry)}: ${prefix}${key}: unknown key`;
+  const fact = `${prefix}${key}: unknown key`;
   const fix = suggestion ? `did you mean "${suggestion}"?` : 'see docs/config.md';
   const isDangerousTypo = definitions.get(suggestion)?.protects || separateBlocks.includes(suggestion);
-  if (isDangerousTypo) diagnostics.errors.push(`${message}: ${fix}`);
-  else warnIgnored(diagnostics, message, fix);
+  if (isDangerousTypo) diagnostics.errors.push(`${positionOf(entry)}: ${fact}: ${fix}`);
+  else warnIgnored(diagnostics, fact, fix, positionOf(entry));
 }
 
 /** Whether this key only groups other keys, as `tls` does. */
@@ -97,9 +97,11 @@ function* translate(
   for (const entry of agentKeysLast) {
     const { value } = entry;
     const key = `${parent}${entry.key}`;
-    const location = `${positionOf(entry)}: ${prefix}${key}`;
-    if (entry.earlier !== undefined)
-      warnIgnored(diagnostics, `${location}: set twice`, `remove it here or in line ${entry.earlier}`);
+    const position = positionOf(entry);
+    if (entry.earlier !== undefined) {
+      const fix = `remove it here or in line ${entry.earlier}`;
+      warnIgnored(diagnostics, `${prefix}${key}: set twice`, fix, position);
+    }
 
     const translation = isAgentKey(entry) ? agentKeys[key] : key;
     if (isUnset(value) || translation == null) continue;
@@ -111,7 +113,7 @@ function* translate(
       for (const [ourKey, converted] of Object.entries(translation(value, blockValues)))
         yield [ourKey, { ...entry, value: converted }];
     } else {
-      diagnostics.errors.push(`${location}: ${translation.refused}`);
+      diagnostics.errors.push(`${position}: ${prefix}${key}: ${translation.refused}`);
     }
   }
 }

@@ -9,7 +9,7 @@
 // This file runs both servers and routes their requests. `listen.ts` opens a port or socket, and `reply.ts`
 // writes a response.
 
-import { lstat } from 'node:fs/promises';
+import { lstat, rm } from 'node:fs/promises';
 import type { IncomingMessage, RequestListener, ServerResponse } from 'node:http';
 import { Semaphore } from '../../base/async/parallel.ts';
 import { NEVER_ABORTED } from '../../base/async/timeout.ts';
@@ -57,7 +57,7 @@ const KEEP_ALIVE_INTERVAL_MS = 3_000;
 const HEALTH_CHECK_PATH = '/-/healthy';
 
 export class HttpService {
-  readonly #socketPath: string;
+  #socketPath: string;
   readonly #source: StatusSource;
   readonly #log: Log;
   #closeControlServer: (() => void) | undefined;
@@ -104,9 +104,11 @@ export class HttpService {
     );
   }
 
-  /** Creates the socket in the state directory again. */
-  async restoreSocket(): Promise<void> {
+  /** Creates the socket again, after it was deleted or the state directory has moved. */
+  async reopenSocket(path: string): Promise<void> {
     await this.#mutex.run(NEVER_ABORTED, async () => {
+      if (path !== this.#socketPath) await rm(this.#socketPath).catch(() => undefined);
+      this.#socketPath = path;
       if (this.#closeControlServer) this.#closeFormerServers.push(this.#closeControlServer);
       this.#closeControlServer = undefined;
       await this.#openControlServer();

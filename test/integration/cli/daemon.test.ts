@@ -416,6 +416,53 @@ it('keeps the old configuration if a reload fails', async () => {
   await until('the new "retain"', async () => (await fixture.stored()).length === 1);
 });
 
+it('rejects a reload with a misspelled key, and applies none of the file', async () => {
+  const { fixture, host, untilLogged, until } = await startDaemonWithVault();
+  const locations = async () => (await runJson(fixture, 'status')).rows.map(({ location }) => location);
+  const local_storage = { path: fixture.folderOf('new') };
+  await fixture.configure({ local_storage, snapshot_timeot: '2h' });
+
+  host.send('SIGHUP');
+  await untilLogged('event=config_rejected');
+  const { code, stderr } = await fixture.call(['--reload']);
+
+  expect(code).toBe(78);
+  expect(stderr).toContain('snapshot_timeot: unknown key: did you mean "snapshot_timeout"?');
+  expect(host.stderr).not.toContain('event=config_reloaded');
+  expect(await runJson(fixture, 'status')).toMatchObject({
+    code: 78,
+    problems: [{ topic: 'configuration' }],
+  });
+  expect(await locations()).toEqual([fixture.folderOf('local')]);
+
+  await fixture.configure({ local_storage, snapshot_timeot: undefined });
+  expect((await fixture.call(['--reload'])).code).toBe(0);
+  await until('the new location', async () => (await locations()).includes(local_storage.path));
+});
+
+it('starts with an unknown key, and reloads a file that still has it in another line', async () => {
+  const { fixture, host } = await startDaemonWithVault({ owner: 'platform team' });
+  await writeFile(fixture.config, `\n\n${await readFile(fixture.config, 'utf8')}`);
+
+  expect((await fixture.call(['--reload'])).code).toBe(0);
+
+  expect(host.stderr).toContain('event=config_reloaded');
+});
+
+it('changes no cluster in a reload if the file of another one is invalid', async () => {
+  const { fixture, configureCluster, fileOfClusterOne } = await startFleet(await startFakeLeader());
+  await writeFile(fileOfClusterOne, '{');
+  await configureCluster('two', { local_storage: { path: fixture.folderOf('new') } });
+
+  expect((await fixture.call(['--reload'])).code).toBe(78);
+
+  expect((await fixture.call(['snapshot', '--cluster', 'two'])).code).toBe(0);
+  expect(await fixture.stored('two')).toHaveLength(2);
+  expect((await runJson(fixture, 'status')).problems).toMatchObject([
+    { cluster: 'one', topic: 'configuration' },
+  ]);
+});
+
 it('takes the snapshots of two clusters at the same time, each into its own directory', async () => {
   const fixture = await createCliFixture({ destinations: ['one', 'two'] });
   const releases: (() => void)[] = [];
@@ -534,7 +581,7 @@ it('names the clusters with an invalid interval and the interval in use', async 
 
 it('keeps protecting a cluster whose file is invalid and notifies its heartbeat service', async () => {
   const web = await WebReceiver.start();
-  const { fixture, fileOfClusterOne, host, ended, reload, until } = await startFleet(
+  const { fixture, fileOfClusterOne, host, ended, until } = await startFleet(
     await startFakeLeader(),
     (name) => ({
       // The cluster's name differs from the name of its file.
@@ -543,7 +590,7 @@ it('keeps protecting a cluster whose file is invalid and notifies its heartbeat 
     }),
   );
   await writeFile(fileOfClusterOne, '{');
-  await reload();
+  expect((await fixture.call(['--reload'])).code).toBe(78);
   expect(host.stderr).not.toContain('cluster_removed');
   expect((await fixture.call(['snapshot', '--cluster', 'shop-one'])).code).toBe(0);
 

@@ -62,6 +62,27 @@ describe('the systemd unit', () => {
     );
   });
 
+  it('fails to reload a file with a misspelled key, applies none of it, but can still restart', async () => {
+    await fixture.startFresh();
+    const hasSnapshotAtNewPlace = async () =>
+      (await fixture.system.run('sh', '-c', 'ls /srv/vault-snapshots/second/*.snap')).code === 0;
+    const settings = { local_storage: { path: '/srv/vault-snapshots/second' }, snapshot_timeot: '2h' };
+    await fixture.configure(settings);
+
+    expect((await fixture.system.run('systemctl', 'reload', UNIT)).code).not.toBe(0);
+
+    await fixture.system.must('vault-snapshotd', 'snapshot');
+    expect(await hasSnapshotAtNewPlace()).toBe(false);
+    expect((await fixture.system.run('vault-snapshotd', 'status')).code).toBe(78);
+
+    await fixture.system.must('systemctl', 'restart', UNIT);
+    await until('a snapshot at the new place', hasSnapshotAtNewPlace);
+    // The daemon has started with the unknown key, so that key does not make later reloads fail.
+    await fixture.configure({ ...settings, spool_path: '/var/lib/vault-snapshotd/moved' });
+    await fixture.system.must('systemctl', 'reload', UNIT);
+    await fixture.system.must('test', '-S', '/var/lib/vault-snapshotd/moved/status.sock');
+  });
+
   it('gets a new state directory if it is deleted, although the service cannot create one', async () => {
     await fixture.startFresh(['RestartSec=100ms']);
     await fixture.system.must('sh', '-c', 'until rm -r /var/lib/vault-snapshotd; do :; done');

@@ -14,8 +14,6 @@ import { describeSkippedRun } from '../cluster/state/refresh-state.ts';
 import { scheduleOf } from '../configuration/configuration.ts';
 import type { ClusterConfiguration } from '../configuration/load.ts';
 import { type Fault, ignoreCodes, SnapshotError, toSnapshotError } from '../errors.ts';
-import type { Problem } from '../monitoring/problems/problem.ts';
-import { findProblems } from '../monitoring/problems/problems.ts';
 import { drillJob } from '../recovery/drill/drill-job.ts';
 import type { KeepRequest, Manifest } from '../snapshot/manifest.ts';
 import type { DriverDefinition } from '../storage/contract.ts';
@@ -48,12 +46,11 @@ export interface SharedResources {
 }
 
 /**
- * If a daemon is running, the command `--once` asks it to take the snapshot. This is everything that the
+ * If a daemon is running, the command `--once` asks it to take the snapshot. This is what the
  * command then shows about the run.
  */
 export interface DelegatedRun {
   readonly answer: RunResult | Fault;
-  readonly problems: readonly Problem[];
   readonly log: readonly LogCall[];
 }
 
@@ -139,7 +136,7 @@ export class ClusterRunner {
     const log = lines.filter(({ fields }) => !SKIPPED_EVENTS.includes(fields.event));
     const skipped = answer instanceof SnapshotError ? describeSkippedRun(state) : undefined;
     if (skipped) log.push(skipped);
-    return { answer, problems: findProblems(state, this.#shared.host.clock.now()), log };
+    return { answer, log };
   }
 
   /** Runs the cluster until the process stops or the cluster is removed. */

@@ -8,17 +8,18 @@ import { addressOf } from '../cluster/open.ts';
 import type { Failure } from '../cluster/state/cluster-state.ts';
 import { type Fault, SnapshotError, toSnapshotError } from '../errors.ts';
 import type { ControlCommand } from '../monitoring/http/http-service.ts';
+import type { Problem } from '../monitoring/problems/problem.ts';
 import type { ClusterRunner, DelegatedRun } from './cluster-runner.ts';
 
-/** The key of a cluster, with the result of its manual snapshot. */
-export type RunOfCluster = readonly [key: string, answer: RunResult | Fault];
+/** The key of a cluster, with the result of its manual snapshot and its problems afterwards. */
+export type RunOfCluster = readonly [key: string, answer: RunResult | Fault, problems: readonly Problem[]];
 
 /**
  * The response to `--once`. The daemon only takes the snapshot if it uses the same configuration file and
  * Vault URL as that command.
  */
 export type OnceResponse =
-  | { readonly kind: 'run'; readonly run: DelegatedRun }
+  | { readonly kind: 'run'; readonly run: DelegatedRun; readonly problems: readonly Problem[] }
   | { readonly kind: 'other configuration' }
   | { readonly kind: 'other cluster' };
 
@@ -30,6 +31,8 @@ interface DaemonView {
   readonly configurationFailures: ReadonlyMap<string, Failure>;
   /** Returns the keys of all clusters, including those with an invalid configuration. */
   listKeys(): readonly string[];
+  /** Returns the problems that the status shows for a cluster. */
+  problemsOf(key: string): readonly Problem[];
   /** Reloads the configuration. Resolves with the reason if it is rejected. */
   reload(): Promise<SnapshotError | undefined>;
   retryAlerts(): void;
@@ -66,7 +69,14 @@ async function handleOnce(daemon: DaemonView, query: URLSearchParams): Promise<O
   );
   if (!runner) return { kind: 'other cluster' };
   if (query.get('config') !== resolve(daemon.configurationPath)) return { kind: 'other configuration' };
-  return { kind: 'run', run: await runner.runDelegated() };
+  const run = await runner.runDelegated();
+  return { kind: 'run', run, problems: await findProblemsAfterRun(daemon, runner.configuration.key) };
+}
+
+/** Waits until the state shows the effects of a run, because the run might have solved a problem. */
+async function findProblemsAfterRun(daemon: DaemonView, key: string): Promise<readonly Problem[]> {
+  await daemon.runners.get(key)?.loop.waitForRefresh();
+  return daemon.problemsOf(key);
 }
 
 /**
@@ -110,8 +120,12 @@ async function takeSnapshots(daemon: DaemonView, query: URLSearchParams): Promis
     throw new SnapshotError('usage', `--config: the daemon on this host uses ${daemonConfig}`, { advice });
   }
   const keys = clusterName ? [findRunner(daemon, clusterName).configuration.key] : daemon.listKeys();
-  const take = (key: string) => takeSnapshot(daemon, query, key).catch(toSnapshotError);
-  return await Promise.all(keys.map(async (key) => [key, await take(key)] as const));
+  const take = async (key: string): Promise<RunOfCluster> => {
+    const answer = await takeSnapshot(daemon, query, key).catch(toSnapshotError);
+    // A cluster without a runner has only one problem, its invalid configuration. The answer has that already.
+    return [key, answer, daemon.runners.has(key) ? await findProblemsAfterRun(daemon, key) : []];
+  };
+  return await Promise.all(keys.map(take));
 }
 
 /** Finds the cluster that a command names. The name can be left out if there is only one cluster. */

@@ -3,7 +3,7 @@ import { findConfig } from '../clusters/load-configuration.ts';
 import type { CommandContext } from '../context.ts';
 import { askDaemon } from '../daemon-client/ask-daemon.ts';
 import { DAEMON_REQUESTS } from '../daemon-client/daemon-requests.ts';
-import { describeRun, snapshotOnce } from '../once.ts';
+import { describeOutcome, snapshotOnce } from '../once.ts';
 import { mergeResults, type Result, withCluster } from '../result.ts';
 
 /** Requests a snapshot from the daemon. If no daemon is running, takes the snapshot in this process. */
@@ -16,5 +16,7 @@ export async function run(context: CommandContext): Promise<Result> {
   const request = DAEMON_REQUESTS.snapshots({ cluster, keep_ms: String(keep), config });
   const runs = await askDaemon(request, context);
   if (!runs) return await snapshotOnce(context);
-  return mergeResults(runs.map(([key, answer]) => withCluster(key, describeRun(answer))));
+  return mergeResults(
+    runs.map(([key, answer, problems]) => withCluster(key, describeOutcome(answer, problems, context))),
+  );
 }

@@ -61,6 +61,9 @@ const RunResultSchema = v.object({
 /** The outcome of a snapshot run is either its result, or the error that has ended the run. */
 const RunOutcomeSchema = v.union([RunResultSchema, FaultSchema]);
 
+/** The problems of a cluster after a snapshot run. A daemon of version 2.0 does not send them. */
+const ProblemsAfterRun = v.optional(v.array(ProblemSchema), []);
+
 /** A line that the daemon has logged during a run. */
 const LogCallSchema = v.object({
   level: v.picklist(['debug', 'info', 'warn', 'error']),
@@ -75,11 +78,8 @@ const LogCallSchema = v.object({
 const OnceResponseSchema = v.variant('kind', [
   v.object({
     kind: v.literal('run'),
-    run: v.object({
-      answer: RunOutcomeSchema,
-      problems: v.array(ProblemSchema),
-      log: v.array(LogCallSchema),
-    }),
+    run: v.object({ answer: RunOutcomeSchema, log: v.array(LogCallSchema) }),
+    problems: ProblemsAfterRun,
   }),
   v.object({ kind: v.literal('other configuration') }),
   v.object({ kind: v.literal('other cluster') }),
@@ -101,8 +101,9 @@ export const DAEMON_REQUESTS = {
   reload: () => post('reload', {}, v.object({})),
   /** Takes a snapshot of one cluster. */
   snapshot: (query: Query) => post('snapshot', query, RunResultSchema),
-  /** Takes a snapshot of each cluster, and returns the outcomes with the keys of their clusters. */
-  snapshots: (query: Query) => post('snapshots', query, v.array(v.tuple([v.string(), RunOutcomeSchema]))),
+  /** Takes a snapshot of each cluster, and returns the key, the outcome and the problems of each. */
+  snapshots: (query: Query) =>
+    post('snapshots', query, v.array(v.tuple([v.string(), RunOutcomeSchema, ProblemsAfterRun]))),
 };
 
 function post<Response>(

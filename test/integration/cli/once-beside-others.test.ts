@@ -19,6 +19,10 @@ import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 
 const SNAPSHOT_PATH = 'sys/storage/raft/snapshot';
+const STANDBY = {
+  'sys/leader': ok({ ...LEADER_STATUS, is_self: false, leader_address: 'http://10.0.0.2:8200' }),
+  'sys/health': ok({ initialized: true, sealed: false, standby: true, cluster_id: 'id-1' }),
+};
 
 /** Starts a daemon or a watcher, and waits until it has checked its destinations. */
 async function startCheckedDaemon(fixture: CliFixture, ...argv: readonly string[]) {
@@ -79,10 +83,7 @@ describe('--once beside a daemon', () => {
     {
       line: 'Not running on leader node, skipping.',
       code: 0,
-      answers: {
-        'sys/leader': ok({ ...LEADER_STATUS, is_self: false, leader_address: 'http://10.0.0.2:8200' }),
-        'sys/health': ok({ initialized: true, sealed: false, standby: true, cluster_id: 'id-1' }),
-      },
+      answers: STANDBY,
     },
     {
       line: 'Unable to determine leader instance',
@@ -134,6 +135,38 @@ describe('--once beside a daemon', () => {
     expect(await runJson(fixture, '--once')).toMatchObject({ code: 0, rows: [{ at: 'local' }] });
     const saved = JSON.parse(await readFile(stateFilesIn(fixture)[0]!, 'utf8'));
     expect(saved.state.jobs.snapshot.total).toBeLessThan(2);
+  });
+});
+
+describe('a problem that a new snapshot does not solve', () => {
+  it.each([
+    ['--once', 'without'],
+    ['--once', 'with'],
+    ['snapshot', 'without'],
+    ['snapshot', 'with'],
+  ])('is reported by "%s" %s a daemon, as in the status', async (command, daemon) => {
+    const fixture = await createCliFixture({ settings: { addr: (await startFakeLeader()).address } });
+    // New snapshots have one record instead of 50, which is a mass deletion.
+    await fixture.put(2, { manifest: { records: { '00000000-0000-0000-0000-000000000000': 50 } } });
+    await fixture.call(['--once']);
+    if (daemon === 'with') await startCheckedDaemon(fixture);
+
+    const { code, problems } = await runJson(fixture, command);
+
+    expect({ code, problems }).toMatchObject({ code: 0, problems: [{ topic: 'mass_deletion' }] });
+    if (daemon === 'with') expect(problems).toEqual((await runJson(fixture, 'status')).problems);
+  });
+
+  it('is reported by "--once" on a standby, even if only the daemon knows about it', async () => {
+    const fixture = await createCliFixture({ settings: { addr: (await startFakeLeader(STANDBY)).address } });
+    await startCheckedDaemon(fixture);
+    await fixture.configure({ snapshot_timeot: '2h' });
+    await fixture.call(['--reload']);
+
+    expect(await runJson(fixture, '--once')).toMatchObject({
+      code: 0,
+      problems: [{ topic: 'configuration' }],
+    });
   });
 });
 

@@ -68,7 +68,10 @@ describe('--once', () => {
     expect(partial).toMatchObject({
       code: 78,
       rows: [{ at: 'a' }],
-      problems: [{ destination: 'b', message: expect.stringContaining('not a directory') }],
+      problems: [
+        { destination: 'b', message: expect.stringContaining('not a directory') },
+        { topic: 'mass_deletion' },
+      ],
     });
     expect(web.lines.slice(2).toSorted()).toEqual(['POST /beat/fail', 'POST /hook']);
   });

@@ -89,6 +89,12 @@ const MEANINGS = {
     advice: 'check that "spool_path" is writable, and that its disk is healthy and has free space',
   },
 
+  // The destination rejects all requests of this host, for example because of a wrong password, a wrong clock
+  // or a firewall. In contrast, `storage_denied` only means that the permission for one request is missing.
+  storage_login_failed: {
+    exitCode: 77,
+    advice: "check this destination's credentials and this host's clock",
+  },
   storage_denied: {
     exitCode: 77,
     advice: 'allow the daemon to create, read, list and delete snapshots at this destination',
@@ -221,6 +227,7 @@ export class SnapshotError extends Error {
   /** How long the server has asked us to wait with a `Retry-After` header, or 0 if it has not. */
   readonly retryAfterMs: number;
   readonly trace?: StackTrace;
+  readonly #ownAdvice: string | undefined;
 
   constructor(
     code: ErrorCode,
@@ -235,14 +242,15 @@ export class SnapshotError extends Error {
     super(message, 'cause' in options ? { cause: options.cause } : undefined);
     this.name = 'SnapshotError';
     this.code = code;
+    this.#ownAdvice = options.advice;
     this.advice = options.advice ?? ERROR_CODES[code].advice;
     this.retryAfterMs = options.retryAfterMs ?? 0;
     if (options.trace) this.trace = options.trace;
   }
 
-  /** Whether this error has the default advice of its code. */
+  /** Whether this error was created without advice, so that it has the default advice of its code. */
   get hasDefaultAdvice(): boolean {
-    return this.advice === ERROR_CODES[this.code].advice;
+    return this.#ownAdvice === undefined;
   }
 
   get exitCode(): number {
@@ -255,7 +263,7 @@ export class SnapshotError extends Error {
 
   /** Returns a copy of this error with a different message or advice. */
   reworded(wording: { readonly message?: string; readonly advice?: string }): SnapshotError {
-    const { message = this.message, advice = this.advice } = wording;
+    const { message = this.message, advice = this.#ownAdvice } = wording;
     const { code, cause, retryAfterMs, trace } = this;
     return new SnapshotError(code, message, { cause, advice, retryAfterMs, trace });
   }

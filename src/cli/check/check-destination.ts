@@ -9,10 +9,11 @@ import { listSnapshots } from '../../catalog/listing.ts';
 import type { Cluster, Destination } from '../../cluster/cluster.ts';
 import { FIRST_SNAPSHOT_BYTES } from '../../cluster/jobs/prepare.ts';
 import { otherClusterError } from '../../cluster/wrong-cluster.ts';
+import { keepsEverything } from '../../configuration/keys/retention.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { clusterIdOf } from '../../snapshot/stored-snapshot.ts';
 import type { DriverDefinition, Limitation } from '../../storage/contract.ts';
-import { readPermissionOf } from '../../storage/errors.ts';
+import { readPermissionOf, suggestWriteOnly } from '../../storage/errors.ts';
 import { type ProbeResult, probe } from '../../storage/probe/probe.ts';
 import { messageWithoutLocation, probeName } from '../../storage/probe/probe-files.ts';
 import type { ProofLine } from '../../storage/probe/proof-line.ts';
@@ -54,16 +55,26 @@ async function collectProofs(
   const { name } = destination.storage;
   const options = { name: probeName(), triesOverwrite: driver.hasConditionalWrites ?? false };
   const access = await probe(destination, options, signal);
-  if (!access.isWriteOnly) await checkContents(cluster, destination, signal);
+  if (!destination.isWriteOnly) requirePermissions(destination, access);
+  if (!access.listError) await checkContents(cluster, destination, signal);
   const limitations = await destination.storage.findLimitations(destination.prefix, signal);
 
   const proofs: readonly ProofLine[] = [
-    ...describeAccess(access, driver),
+    ...describeAccess(destination, access, driver),
     driver.hasConditionalWrites ? describeOverwrite(access) : describeLimitation(OVERWRITABLE),
     ...limitations.map(describeLimitation),
     ...(await proveSafeguards(destination, access, signal)),
   ];
   return proofs.map(({ subject, ...proof }) => ({ check: name, proof: subject, ...proof }));
+}
+
+/** Throws if the credentials cannot list, or if they cannot delete although retention has to. */
+function requirePermissions(
+  { retain, staticName }: Destination,
+  { listError, deleteError }: ProbeResult,
+): void {
+  if (listError) throw suggestWriteOnly(listError);
+  if (deleteError && staticName === undefined && !keepsEverything(retain)) throw deleteError;
 }
 
 /**
@@ -95,26 +106,39 @@ async function refuseOtherCluster(
   throw otherClusterError(destination, facts.cluster_id, storedClusterId);
 }
 
-function describeAccess(access: ProbeResult, { kind }: DriverDefinition): readonly ProofLine[] {
-  const { location, isWriteOnly, isUnreadable, isLocked, isCold, isKept, isReused } = access;
+function describeAccess(
+  destination: Destination,
+  access: ProbeResult,
+  { kind }: DriverDefinition,
+): readonly ProofLine[] {
+  const { location, listError, deleteError, isUnreadable, isLocked, isCold, isKept, isReused } = access;
   const written = isReused ? 'reused' : 'wrote';
-  if (isWriteOnly) {
+  if (access.isWriteOnly) {
     const detail = `${written} ${location}, but cannot list, read or delete: snapshots there are neither verified nor pruned`;
     return [{ subject: 'access', result: 'ok', detail }];
   }
 
-  const steps = [written, 'listed'];
+  const steps = [written];
+  if (!listError) steps.push('listed');
   if (!isUnreadable && !isCold) steps.push('read');
-  if (!isLocked) steps.push('deleted');
-  const done = `${steps.slice(0, -1).join(', ')} and ${steps.at(-1)} ${location}`;
+  if (!isLocked && !deleteError) steps.push('deleted');
+  const done = `${[steps.slice(0, -1).join(', '), steps.at(-1)].filter(Boolean).join(' and ')} ${location}`;
   const detail = isLocked ? `${done}, but cannot delete it yet because it is locked` : done;
   const proofs: ProofLine[] = [{ subject: 'access', result: 'ok', detail }];
+  if (destination.isWriteOnly) {
+    const detail =
+      '"write_only" is set, but these credentials can do more than write: restrict them, or remove the key';
+    return [...proofs, { subject: 'write_only', result: 'note', detail }];
+  }
   if (isCold) proofs.push({ subject: 'read', result: 'skipped', detail: 'did not read (archive tier)' });
   if (isUnreadable) {
     const detail = `cannot read without ${readPermissionOf(kind)}: snapshots there are not verified, and the daemon alerts about that`;
     proofs.push({ subject: 'read', result: 'note', detail });
   }
-  if (isKept) {
+  if (deleteError) {
+    const detail = 'cannot delete, so probes and old catalogs stay there: allow that before you set "retain"';
+    proofs.push({ subject: 'delete', result: 'note', detail });
+  } else if (isKept) {
     const detail = 'the bucket locks every object, so checks reuse this probe until it can be deleted';
     proofs.push({ subject: 'cleanup', result: 'note', detail });
   }

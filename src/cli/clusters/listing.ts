@@ -15,7 +15,7 @@ import { forEachCluster, selectNamed } from './clusters.ts';
 export interface ListedCluster {
   readonly cluster: Cluster;
   readonly state: ClusterState;
-  /** The destinations that `--destination` selects, or all of them. */
+  /** The destinations that `--destination` selects, or all of them, without skipped write-only ones. */
   readonly selected: readonly Destination[];
   /** A note for each selected destination that cannot be listed. */
   readonly unreadable: readonly Note[];
@@ -44,7 +44,7 @@ export async function forEachListing(
     // Unlike the daemon, wait for a slow destination as long as it takes. The operator can press Ctrl-C.
     const cluster: Cluster = { ...opened, vault, waitTimeoutMs: Number.POSITIVE_INFINITY };
     try {
-      const selected = selectDestinations(cluster.destinations, flags.destination);
+      const named = selectDestinations(cluster.destinations, flags.destination);
       // To detect missing snapshots, compare with the state that the daemon on this host has saved.
       const saved = await store.load();
       const destinations = saved.destinations.map(({ listed_at: _, ...destination }) => destination);
@@ -53,16 +53,41 @@ export async function forEachListing(
       const previousState = { ...initialState(cluster), vault: saved.vault, destinations };
       const state = await refreshState(cluster, previousState, stop);
 
+      const skipped = findSkipped(named, state, flags);
+      const selected = named.filter((destination) => !skipped.includes(destination));
       const unreadable = state.destinations.flatMap(({ name, failure }): readonly Note[] => {
         const isSelected = selected.some(({ storage }) => storage.name === name);
         return failure && isSelected ? [{ ...toDestinationNote(name, failure), since: failure.since }] : [];
       });
       const explainStandby = (destination: Destination) => findStandbyNote(opened, destination, stop);
-      return await use({ cluster, state, selected, unreadable, explainStandby });
+      const result = await use({ cluster, state, selected, unreadable, explainStandby });
+      return { ...result, problems: [...result.problems, ...skipped.map(describeSkipped)] };
     } finally {
       await close();
     }
   });
+}
+
+/**
+ * Returns the destinations with `write_only` that these credentials cannot list, which is expected. None is
+ * skipped if the operator has named it, or if the command would have no other destination.
+ */
+function findSkipped(
+  destinations: readonly Destination[],
+  state: ClusterState,
+  { from, to }: CommandContext['flags'],
+): readonly Destination[] {
+  const skipped = destinations.filter(({ isWriteOnly, storage }) => {
+    if (!isWriteOnly || storage.name === from || storage.name === to) return false;
+    const { listed_at, failure } = state.destinations.find(({ name }) => name === storage.name)!;
+    return failure ? failure.code === 'storage_denied' : listed_at === undefined;
+  });
+  return skipped.length < destinations.length ? skipped : [];
+}
+
+function describeSkipped({ storage }: Destination): Note {
+  const fix = 'to see its snapshots, use credentials that can list and read, such as those of a watcher';
+  return { destination: storage.name, message: 'skipped, because it is write-only', fix };
 }
 
 async function findStandbyNote(

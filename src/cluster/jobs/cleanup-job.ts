@@ -68,8 +68,9 @@ async function sweepDestination(
     return await storage.sweep(prefix, signal);
   } catch (error) {
     // A denied or unsupported cleanup is not a failure. A minimal access policy does not allow the cleanup,
-    // and some storage services clean up by themselves.
-    if (hasCode(error, 'storage_denied') || isUnsupported(toSnapshotError(error))) return [];
+    // and some storage services clean up by themselves. A failed login is reported by the listing.
+    const isRefused = hasCode(error, 'storage_denied', 'storage_login_failed');
+    if (isRefused || isUnsupported(toSnapshotError(error))) return [];
     throw error;
   }
 }

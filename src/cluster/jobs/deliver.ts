@@ -12,7 +12,6 @@ import { type Fault, hasCode, type SnapshotError, toSnapshotError } from '../../
 import type { Manifest } from '../../snapshot/manifest.ts';
 import type { ReceivedSnapshot } from '../../snapshot/receive.ts';
 import { summarizeManifest } from '../../snapshot/stored-snapshot.ts';
-import { areCredentialsInvalid } from '../../storage/errors.ts';
 import { findMissingSafeguard } from '../../storage/protection.ts';
 import { aliasKey, formerAliasKey, removeFormerAlias, storeAlias } from '../../storage/snapshots/alias.ts';
 import { newSnapshotKey } from '../../storage/snapshots/folder.ts';
@@ -77,7 +76,7 @@ export async function deliver(
     log.info(delivery, `Successfully created ${kind} snapshot to ${location}`);
     if (readError) {
       const fields = { event: 'snapshot_not_compared', key, err: readError };
-      const level = readError.code === 'object_cold' ? 'info' : 'warn';
+      const level = destination.isWriteOnly || readError.code === 'object_cold' ? 'info' : 'warn';
       log[level](fields, 'cannot read the stored snapshot back: verify it from another host');
     }
     const protectionError = await checkProtection(run, storage, stored, manifest);
@@ -129,8 +128,7 @@ async function checkProtection(
     const error = toSnapshotError(thrown);
     // Without read permission, no run can check the protection, so an open alert about missing protection
     // would stay forever. Resolve that alert now. After any other error, the next run checks again.
-    if (error.code === 'storage_denied' && !areCredentialsInvalid(error))
-      run.reportProtection(storage.name, undefined);
+    if (error.code === 'storage_denied') run.reportProtection(storage.name, undefined);
     else
       log.warn(
         { event: 'protection_not_checked', key, err: error },

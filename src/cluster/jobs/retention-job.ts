@@ -41,11 +41,10 @@ export function retentionJob(cluster: Cluster): Job {
       const { state, signal } = task;
       await forEachDestination(cluster, task, async (destination, { name, due_at, listed_at }) => {
         // With a static name (`s3_static_snapshot_name`), each snapshot replaces the previous one, so there
-        // is nothing to delete.
-        if (destination.staticName !== undefined) return;
+        // is nothing to delete. With `write_only`, the daemon deletes nothing either.
+        if (destination.staticName !== undefined || destination.isWriteOnly) return;
         // Retention needs a listing of the destination. If the first listing is still in progress, wait for
-        // it, because with `--once` there is no later run. With write-only credentials, no listing ever
-        // succeeds, so retention is skipped.
+        // it, because with `--once` there is no later run. A failed listing is reported anyway.
         if (!listed_at && !(await cluster.listings.get(name))) return;
         const log = cluster.log.child({ destination: name });
         const running = runRetention(cluster, destination, state, task, signal);

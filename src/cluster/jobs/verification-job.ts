@@ -45,6 +45,7 @@ export function verificationJob(
       const { state, signal } = task;
       const verify = createVerifier(cluster, reads, signal);
       await forEachDestination(cluster, task, async (destination, { last, snapshots }) => {
+        if (destination.isWriteOnly) return;
         // `last` is undefined on a new leader that cannot list its disk. Use the latest snapshot from an
         // earlier listing then. Otherwise, the run would succeed without reading anything, and resolve an
         // open alert about the verification.

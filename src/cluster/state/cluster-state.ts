@@ -64,17 +64,6 @@ const VaultStateSchema = v.object({
 export type VaultState = Parsed<typeof VaultStateSchema>;
 
 /**
- * Which snapshots have disappeared from a destination. `oldest` means that only the oldest snapshots are
- * gone, as with a lifecycle rule, and that all of them were at least `age_ms` old. `recent` means that newer
- * snapshots are gone, too.
- */
-const LossPatternSchema = v.variant('kind', [
-  v.object({ kind: v.literal('oldest'), age_ms: v.number() }),
-  v.object({ kind: v.literal('recent') }),
-]);
-export type LossPattern = Parsed<typeof LossPatternSchema>;
-
-/**
  * The latest good snapshot. On a standby, this can be a snapshot on the leader's disk. The standby then only
  * knows its name and its time.
  */
@@ -107,7 +96,7 @@ const DestinationStateSchema = v.object({
   includes_deleted: v.optional(v.literal(true)),
   /**
    * Whether the destination is private to this node, which means that the nodes cannot see each other's
-   * snapshots there. That is so if it is on this host's disk, or if the credentials are write-only.
+   * snapshots there. That is so if it is on this host's disk, or if it has the setting `write_only`.
    */
   is_own: v.boolean(),
   /** When this installation first saw the destination. */
@@ -135,12 +124,6 @@ const DestinationStateSchema = v.object({
   overdue_at: DateString,
   /** The names of the missing snapshots and drill records, latest first. */
   missing: v.array(v.string()),
-  /**
-   * Whether the missing snapshots were the oldest ones at the time they disappeared. This cannot be worked
-   * out later: if an attacker deletes all snapshots, the missing ones soon are the oldest, as if a lifecycle
-   * rule had deleted them.
-   */
-  loss_pattern: v.optional(LossPatternSchema),
   /** When this node last stored a snapshot while the latest one was damaged or missing. */
   replaced_at: v.optional(DateString),
   /**
@@ -239,6 +222,8 @@ export const ClusterStateSchema = v.object({
    * process. Other commands have no supervisor, and the field is never saved.
    */
   supervisor: v.optional(v.picklist(['systemd', 'kubernetes', 'other'])),
+  /** Why this standby cannot use the signing key or the public keys of the setting `encrypt`. */
+  key_failure: v.optional(FailureSchema),
   vault: VaultStateSchema,
   destinations: v.array(DestinationStateSchema),
   /** The jobs that have run at least once, by name. */

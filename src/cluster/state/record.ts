@@ -4,7 +4,6 @@
 
 import { isRecord } from '../../base/fields.ts';
 import type { Catalog } from '../../catalog/catalog.ts';
-import { findExpiryAgeMs } from '../../catalog/expiry.ts';
 import { MAX_SNAPSHOTS } from '../../catalog/listing.ts';
 import {
   type CatalogMemory,
@@ -31,7 +30,6 @@ import {
   type Failure,
   type JobState,
   type LastSnapshot,
-  type LossPattern,
   latestDrill,
   type Time,
   toFailure,
@@ -121,7 +119,7 @@ function withMemory(destination: DestinationState, memory: CatalogMemory): Desti
 export function applyListing(
   destination: DestinationState,
   listing: DestinationListing,
-  { staticName, expiresAfterMs }: Destination,
+  { staticName }: Destination,
   role: ClusterState['role'],
   now: Date,
 ): DestinationState {
@@ -138,10 +136,6 @@ export function applyListing(
     listed_at,
     snapshots,
     missing,
-    // If `expires_after` is configured, snapshots of that age may disappear without counting as missing. So a
-    // missing snapshot has disappeared too early for a lifecycle rule, even if it was the oldest.
-    loss_pattern:
-      expiresAfterMs === undefined ? findLossPattern(destination, listing, now) : { kind: 'recent' as const },
     has_more: listing.truncatedBefore !== undefined,
     // With a static name, each run overwrites the only snapshot, which briefly has no valid manifest. Keep
     // the previous value of `last` during that moment.
@@ -163,22 +157,15 @@ export function applyListing(
 }
 
 /**
- * Updates the record of whether only the oldest snapshots have disappeared. Once a recent snapshot has
- * disappeared, the pattern stays `recent` for as long as snapshots are missing.
+ * Forgets the results of the listings from before `write_only` was set, because no later listing would end
+ * their problems. Only the uploads of this node are known at such a destination.
  */
-function findLossPattern(
-  destination: DestinationState,
-  { missing, snapshots, memory }: DestinationListing,
-  now: Date,
-): LossPattern | undefined {
-  const alreadyMissing = new Set(destination.missing);
-  const lost = missing.filter((name) => takenAt(name));
-  const earlierPattern = lost.some((name) => alreadyMissing.has(name)) ? destination.loss_pattern : undefined;
-  const newlyLost = lost.filter((name) => !alreadyMissing.has(name));
-  if (newlyLost.length === 0 || earlierPattern?.kind === 'recent') return earlierPattern;
-  const ageMs = findExpiryAgeMs(newlyLost, { ...memory, snapshots }, now);
-  if (ageMs === undefined) return { kind: 'recent' };
-  return { kind: 'oldest', age_ms: Math.min(ageMs, earlierPattern?.age_ms ?? ageMs) };
+export function withoutListing(destination: DestinationState): DestinationState {
+  const { listed_at, has_more, failure, read_failure, catalog, catalog_version, ...rest } = destination;
+  const snapshots = rest.snapshots.filter(
+    ({ is_own_upload, state }) => is_own_upload && state === 'verified',
+  );
+  return { ...rest, snapshots, missing: [], missing_since: undefined, moved_from: undefined };
 }
 
 /**

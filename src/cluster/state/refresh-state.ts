@@ -1,30 +1,33 @@
-import { unlessAborted, withTimeout } from '../../base/async/timeout.ts';
+import { bestEffort, unlessAborted, withTimeout } from '../../base/async/timeout.ts';
 import type { Log, LogCall } from '../../base/log.ts';
 import { joinKey } from '../../base/object-key.ts';
 import { MINUTE_MS } from '../../base/units.ts';
 import { takeInventory } from '../../catalog/inventory.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
-import { areCredentialsInvalid } from '../../storage/errors.ts';
+import { suggestWriteOnly } from '../../storage/errors.ts';
 import { askLeader, repeatAnnouncement, showAlive } from '../canary.ts';
-import type { Cluster, Destination, DestinationListing } from '../cluster.ts';
+import type { Cluster, Destination, ListingResult } from '../cluster.ts';
 import { tickAfter, withDueTimes } from '../due.ts';
 import { logIfBug } from '../jobs/job.ts';
 import { findWrongClusterError } from '../wrong-cluster.ts';
 import {
   type ClusterState,
   type DestinationState,
+  type Failure,
   type Time,
   toFailure,
   toTime,
   type VaultState,
 } from './cluster-state.ts';
-import { applyListing, withoutFutureTimes } from './record.ts';
+import { applyListing, withoutFutureTimes, withoutListing } from './record.ts';
 
 /**
  * Destinations are listed at least this often, because operators delete, repair and copy snapshots, and want
  * to see the result.
  */
 const MAX_LISTING_AGE_MS = 15 * MINUTE_MS;
+/** A standby lists shared destinations more often, because nothing else tests its credentials. */
+const MAX_STANDBY_LISTING_AGE_MS = 5 * MINUTE_MS;
 
 /** A cluster without a configured name uses this name until Vault has reported the cluster's real name. */
 const DEFAULT_CLUSTER_NAME = 'vault';
@@ -76,7 +79,8 @@ export async function refreshState(
   const listed = await Promise.all(
     destinations.map((destination) => refreshDestination(cluster, destination, state, signal)),
   );
-  state = { ...state, leader_tried_at: undefined, destinations: listed };
+  const key_failure = await checkKeys(cluster, state, signal);
+  state = { ...state, leader_tried_at: undefined, destinations: listed, key_failure };
   if (role === 'standby') state = await askLeader(cluster, base, state, signal);
 
   const checkedAt = clock.now().toISOString();
@@ -168,6 +172,21 @@ async function askVault(
   }
 }
 
+/**
+ * Returns why this node could not sign or encrypt a snapshot. The leader needs no such check, because its runs
+ * use the keys.
+ */
+async function checkKeys(
+  { destinations, recipients, clock }: Cluster,
+  { role, key_failure }: ClusterState,
+  signal: AbortSignal,
+): Promise<Failure | undefined> {
+  if (role !== 'standby') return role === 'unknown' ? key_failure : undefined;
+  const reading = () => Promise.all([destinations[0]?.signatures?.checkKey(), recipients?.read()]);
+  const result = await bestEffort((timeoutSignal) => unlessAborted(reading(), timeoutSignal), signal);
+  return result instanceof SnapshotError ? toFailure(result, clock.now(), key_failure) : undefined;
+}
+
 /** Lists a destination, unless its last listing is recent enough, and returns its new state. */
 async function refreshDestination(
   cluster: Cluster,
@@ -195,11 +214,14 @@ async function refreshDestination(
     kind,
     // A storage can only locate files, so locate a made-up file and remove its name again.
     location: storage.locate(joinKey(prefix, 'any')).replace(/[/#: ]*any$/, ''),
-    is_own: kind === 'local' && state.role !== 'watcher',
+    is_own: (kind === 'local' || destination.isWriteOnly === true) && state.role !== 'watcher',
   };
   if (listing === undefined) return previous;
-  if (listing instanceof SnapshotError)
-    return applyListingError(previous, listing, state.role, cluster.log, now);
+  if (listing === 'write-only') return withoutListing(previous);
+  if (listing instanceof SnapshotError) {
+    const error = state.role === 'watcher' ? listing : suggestWriteOnly(listing);
+    return applyListingError(previous, error, cluster.log, now);
+  }
   return applyListing(previous, listing, destination, state.role, now);
 }
 
@@ -210,18 +232,11 @@ async function refreshDestination(
 function applyListingError(
   previous: DestinationState,
   error: SnapshotError,
-  role: ClusterState['role'],
   log: Log,
   now: Date,
 ): DestinationState {
-  const { name, failure, listed_at } = previous;
+  const { name, failure } = previous;
   if (error.message !== failure?.message) logIfBug(log.child({ job: 'listing', destination: name }), error);
-
-  // If the credentials are valid, but have never been allowed to list, assume that they are write-only on
-  // purpose. That is not a failure. Only the leader's uploads then show whether the destination works.
-  const isWriteOnly = error.code === 'storage_denied' && !areCredentialsInvalid(error) && !listed_at;
-  if (isWriteOnly && role !== 'watcher') return { ...previous, is_own: true, failure: undefined };
-
   if (error.code !== failure?.code && error.code !== 'stopped')
     log.warn({ event: 'list_failed', destination: name, err: error }, 'cannot list snapshots');
   return { ...previous, failure: toFailure(error, now, failure) };
@@ -241,7 +256,8 @@ function isListingFresh(
   const isDue = due_at <= now.toISOString() && !(is_own && role === 'standby');
   // The grace period is usually half the interval, so this lists four times per interval.
   const graceMs = Date.parse(overdue_at) - Date.parse(due_at);
-  const isOld = now.getTime() - Date.parse(listed_at) >= Math.min(MAX_LISTING_AGE_MS, graceMs / 2);
+  const maxAgeMs = role === 'standby' && !is_own ? MAX_STANDBY_LISTING_AGE_MS : MAX_LISTING_AGE_MS;
+  const isOld = now.getTime() - Date.parse(listed_at) >= Math.min(maxAgeMs, graceMs / 2);
   return !isDue && !isOld;
 }
 
@@ -252,12 +268,17 @@ function isListingFresh(
 async function waitForListing(
   cluster: Cluster,
   destination: Destination,
-  { vault, destinations }: ClusterState,
+  { role, vault, destinations }: ClusterState,
   signal: AbortSignal,
-): Promise<DestinationListing | SnapshotError | undefined> {
+): Promise<ListingResult | undefined> {
   const { listings, id, clock } = cluster;
   const { name } = destination.storage;
-  const list = async () => {
+  const list = async (): Promise<ListingResult> => {
+    // A watcher is useless without a listing, so it ignores `write_only`.
+    if (destination.isWriteOnly && role !== 'watcher') {
+      await ignoreCodes(testLogin(destination, signal), 'storage_denied');
+      return 'write-only';
+    }
     const now = clock.now();
     const memory = destinations.find((candidate) => candidate.name === name) ?? { seen: [] };
     const inventory = await takeInventory(
@@ -278,4 +299,9 @@ async function waitForListing(
   const result = await ignoreCodes(withTimeout(signal, waitMs, timeoutError, wait), 'run_timeout');
   if (result) listings.delete(name);
   return result;
+}
+
+/** Begins a listing, because even its denial shows that the destination has accepted the credentials. */
+async function testLogin({ storage, prefix }: Destination, signal: AbortSignal): Promise<void> {
+  for await (const _ of storage.list(prefix, signal)) return;
 }

@@ -241,6 +241,11 @@ export const COMMON_DESTINATION_KEYS = {
     'duration',
     'The age at which a lifecycle rule or a script deletes snapshots there. Older ones are not reported as missing.',
   ),
+  write_only: defineKey(
+    'flag',
+    'The credentials can only write, so the daemon does not list, verify or delete snapshots there. Without this key, a denied listing is a problem.',
+    { default: false },
+  ),
   frequency: defineKey('frequency', 'Overrides the general `frequency`.'),
   latest_alias: defineKey(
     'alias',

@@ -174,14 +174,22 @@ function chooseNoticeKind(
   previous: OpenAlert | undefined,
   now: Date,
 ): Exclude<Notice['kind'], 'resolved'> | 'unchanged' {
-  const { code, level, count = 0 } = current;
+  const { code, level } = current;
   if (!previous) return 'new';
   // The difference is negative if the clock was set back.
   if (Math.abs(now.getTime() - Date.parse(previous.reminded_at)) >= DAY_MS) return 'reminder';
   if (level === 'failing' && !previous.reported_failing) return 'update';
   if (isLaterLoss(current, previous)) return 'update';
   const reportedCount = previous.reported[code];
-  return reportedCount === undefined || count > reportedCount ? 'update' : 'unchanged';
+  return reportedCount === undefined || hasGrown(current, reportedCount) ? 'update' : 'unchanged';
+}
+
+/**
+ * Whether the count has grown enough for an update. The number of missing snapshots has to double, because an
+ * undeclared lifecycle rule raises it with every snapshot that it deletes.
+ */
+function hasGrown({ topic, count = 0 }: Alert, reportedCount: number): boolean {
+  return count > reportedCount && (topic !== 'missing' || count >= 2 * reportedCount);
 }
 
 /**

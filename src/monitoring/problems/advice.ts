@@ -2,9 +2,7 @@
 // at another destination, at the former location, or among the older versions in a bucket.
 
 import { toShellWord } from '../../base/text/shell-word.ts';
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../base/units.ts';
 import type { Acceptable } from '../../catalog/accept.ts';
-import { findExpiryAgeMs } from '../../catalog/expiry.ts';
 import type { ClusterState, DestinationState } from '../../cluster/state/cluster-state.ts';
 import { takenAt } from '../../snapshot/name.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
@@ -100,28 +98,17 @@ function adviseVersions(
 }
 
 /**
- * Suggests the setting `expires_after` if only the oldest files are missing, because a lifecycle rule has
- * probably deleted them. Otherwise, returns undefined.
+ * Completes the fix for missing files with the causes that the daemon cannot recognize. A disk that is not
+ * mounted comes first, because the `repair` would write to the wrong disk.
  */
-export function adviseExpiry(
-  missing: readonly string[],
-  destination: DestinationState,
-  state: ClusterState,
-  now: Date,
-): string | undefined {
-  const ageMs = findExpiryAgeMs(missing, destination, now);
-  const { loss_pattern: pattern, moved_from } = destination;
-  if (ageMs === undefined || pattern?.kind === 'recent' || moved_from) return undefined;
-  const age = formatRoundedDown(Math.min(ageMs, pattern?.age_ms ?? ageMs));
-  const change = `if a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does, such as "${age}"`;
-  return `${addReload(change, state)}. Older files are then no longer missed`;
-}
-
-/** Returns a duration as the configuration writes it, such as `30d`. */
-function formatRoundedDown(ms: number): string {
-  if (ms >= 2 * DAY_MS) return `${Math.floor(ms / DAY_MS)}d`;
-  if (ms >= 2 * HOUR_MS) return `${Math.floor(ms / HOUR_MS)}h`;
-  return ms >= MINUTE_MS ? `${Math.floor(ms / MINUTE_MS)}m` : `${Math.max(1, Math.floor(ms / 1000))}s`;
+export function addOtherCauses(repair: string, destination: DestinationState, state: ClusterState): string {
+  const { kind, location } = destination;
+  const first =
+    kind === 'local' ? `if the disk of ${location} is not mounted, mount it. Otherwise, ${repair}` : repair;
+  const accept = `If they were deleted on purpose, run ${acceptCommand('missing', [destination], state)}`;
+  const declare =
+    'If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does';
+  return addReload(`${first}. ${accept}. ${declare}`, state);
 }
 
 /** Returns the command that accepts a problem at these destinations, and where to run it if that matters. */

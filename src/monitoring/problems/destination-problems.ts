@@ -14,7 +14,7 @@ import {
 } from '../../cluster/state/cluster-state.ts';
 import { isDrillRecord, timeOfFile } from '../../snapshot/name.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
-import { acceptCommand, adviseExpiry, adviseForDamaged, adviseForMissing, whereToWrite } from './advice.ts';
+import { acceptCommand, addOtherCauses, adviseForDamaged, adviseForMissing, whereToWrite } from './advice.ts';
 import { addRetry, withRetrySteps } from './fix.ts';
 import { listNames, MAX_LISTED_NAMES, type Problem, toProblem } from './problem.ts';
 import { hasMassDeletion } from './reporter.ts';
@@ -27,9 +27,8 @@ const SEPARATE_CLUSTERS =
 export function* checkDestinationContents(
   destination: DestinationState,
   state: ClusterState,
-  now: Date,
 ): Generator<Problem> {
-  yield* checkMissing(destination, state, now);
+  yield* checkMissing(destination, state);
   yield* checkClone(destination, state);
   yield* checkReadable(destination, state);
   yield* checkFileCount(destination, state);
@@ -44,32 +43,23 @@ export function* checkDestinationContents(
  * Reports the snapshots and restore drill records that the catalog expects, but that the last listing did not
  * find. `takeInventory` in `catalog/inventory.ts` decides which files count as missing.
  */
-function* checkMissing(destination: DestinationState, state: ClusterState, now: Date): Generator<Problem> {
+function* checkMissing(destination: DestinationState, state: ClusterState): Generator<Problem> {
   const { name, missing, missing_since: since = destination.since } = destination;
   const { snapshots = [], drills = [] } = Object.groupBy(missing, (file) =>
     isDrillRecord(file) ? 'drills' : 'snapshots',
   );
-  const accept = `run ${acceptCommand('missing', [destination], state)}`;
   const [latest] = snapshots;
   if (latest) {
     const message = `${sayMissing(snapshots, 'snapshot')}, latest from ${formatTime(new Date(timeOfFile(latest)))}`;
-    const repair = `${adviseForMissing(snapshots, destination, state)}. If they were deleted on purpose, ${accept}`;
-    const expiry = adviseExpiry(snapshots, destination, state, now);
-    const advice = expiry ? `${expiry}. If nothing should delete them: ${repair}` : repair;
-    // If only the oldest snapshots are missing, a lifecycle rule has probably deleted them, so the level
-    // stays at `attention`. The problem also gets no count: the rule keeps deleting snapshots, and each
-    // increase would send an update of the alert.
-    const severity = expiry ? {} : ({ level: 'failing', count: snapshots.length } as const);
+    const advice = addOtherCauses(adviseForMissing(snapshots, destination, state), destination, state);
     const failure = { code: 'snapshot_missing', message, advice, since } as const;
-    yield toProblem('missing', failure, { destination: name, ...severity });
+    yield toProblem('missing', failure, { destination: name, level: 'failing', count: snapshots.length });
   }
   if (drills.length > 0) {
     // If a signing key is configured, a drill record that someone has replaced also counts as missing. So the
     // message says "missing or changed".
     const message = `${sayMissing(drills, 'restore drill record')} or changed`;
-    const repair = `${FIND_WRITER}. If they were deleted on purpose, ${accept}`;
-    const expiry = adviseExpiry(drills, destination, state, now);
-    const advice = expiry ? `${expiry}. If nothing should delete them: ${repair}` : repair;
+    const advice = addOtherCauses(FIND_WRITER, destination, state);
     yield toProblem('drill_records', { code: 'suspicious', message, advice, since }, { destination: name });
   }
 }

@@ -3,9 +3,10 @@ import type { ClusterState } from '../../cluster/state/cluster-state.ts';
 import { withRetrySteps } from './fix.ts';
 import { type Problem, toProblem } from './problem.ts';
 
-/** Checks the Vault token and the clock of this node. */
+/** Checks the Vault token, the keys and the clock of this node. */
 export function* checkNode(state: ClusterState): Generator<Problem> {
   yield* checkToken(state);
+  yield* checkKeys(state);
   yield* checkClock(state);
 }
 
@@ -22,6 +23,12 @@ function* checkToken(state: ClusterState): Generator<Problem> {
     // needs no such problem, because its failed snapshots already show the cause.
     yield toProblem('token', failure, { prefix: `${node} cannot log in to Vault: ` });
   }
+}
+
+function* checkKeys(state: ClusterState): Generator<Problem> {
+  if (!state.key_failure) return;
+  const prefix = `${state.node} cannot sign or encrypt snapshots if it becomes the leader: `;
+  yield toProblem('access', withRetrySteps(state.key_failure, state), { prefix });
 }
 
 function* checkClock({ node, at: checkedAt, vault }: ClusterState): Generator<Problem> {

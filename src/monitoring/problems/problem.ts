@@ -14,7 +14,7 @@ export const ProblemSchema = v.object({
   /** The error code, which decides the exit code of a command. */
   code: ErrorCodeSchema,
   message: v.string(),
-  /** How many items are missing or damaged. If the number grows, the alert is sent again as an update. */
+  /** How many items are missing or damaged. If the number grows, the alert can be sent again as an update. */
   count: v.optional(v.number()),
   since: DateString,
   fix: v.string(),

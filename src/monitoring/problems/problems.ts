@@ -29,7 +29,7 @@ export function findProblems(state: ClusterState, now: Date): readonly Problem[]
   // destination, only the first of those problems is kept.
   const findings = [
     ...checkSnapshots(state, now),
-    ...state.destinations.flatMap((destination) => [...checkDestinationContents(destination, state, now)]),
+    ...state.destinations.flatMap((destination) => [...checkDestinationContents(destination, state)]),
     ...checkMassDeletions(state),
     ...checkJobs(state),
     ...checkCleanup(state),

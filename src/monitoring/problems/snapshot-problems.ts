@@ -18,10 +18,17 @@ export function* checkSnapshots(state: ClusterState, now: Date): Generator<Probl
   const snapshotJob = role === 'leader' ? jobs.snapshot : undefined;
   const visible = visibleDestinations(state);
 
+  if (role === 'standby') yield* checkStandbyAccess(state);
+
   const working: DestinationState[] = [];
   for (const destination of visible) {
+    if (role === 'standby' && lacksAccess(destination)) continue;
     const uploadFailure = snapshotJob?.errors[destination.name];
-    const failure = destination.failure ?? uploadFailure;
+    // An outage of the listing also explains a failed upload, but a missing permission to list does not.
+    const isListingDenied = destination.failure?.code === 'storage_denied';
+    const failure = isListingDenied
+      ? (uploadFailure ?? destination.failure)
+      : (destination.failure ?? uploadFailure);
     if (failure)
       yield describeFailedDestination(
         destination,
@@ -50,8 +57,33 @@ export function* checkSnapshots(state: ClusterState, now: Date): Generator<Probl
   }
 }
 
+/**
+ * Reports the destinations that this standby cannot use because of its own credentials or settings. No other
+ * node can see that, so it gets the topic `access`, which each node reports itself.
+ */
+function* checkStandbyAccess(state: ClusterState): Generator<Problem> {
+  const prefix = `${state.node} cannot store snapshots if it becomes the leader: `;
+  for (const destination of state.destinations) {
+    const { name, failure } = destination;
+    // A listing can need the signing key, too. The problem about that key then already shows the cause.
+    if (!failure || !lacksAccess(destination) || failure.code === state.key_failure?.code) continue;
+    yield toProblem('access', withRetrySteps(withoutPath(failure), state), { prefix, destination: name });
+  }
+}
+
+/** Whether the listing fails because of this node. In contrast, the leader sees and reports an outage, too. */
+function lacksAccess({ failure }: DestinationState): boolean {
+  if (!failure) return false;
+  return failure.code === 'secret_unavailable' || !meaningOf(failure.code).isRetryable;
+}
+
 /** Matches the directory or file in a message like `aws: backups/raft_snapshot-1.snap: access denied`. */
 const PATH_BEFORE_CAUSE = /(?<=^\S+: )\S*(\/|(raft_snapshot|probe)-\S+): /;
+
+/** Removes the path from the message, so that the alert begins with the cause. */
+function withoutPath(failure: Failure): Failure {
+  return { ...failure, message: failure.message.replace(PATH_BEFORE_CAUSE, '') };
+}
 
 /** Describes a destination that cannot be listed, or where the upload has failed. */
 function describeFailedDestination(
@@ -61,17 +93,7 @@ function describeFailedDestination(
   now: Date,
 ): Problem {
   const { name } = destination;
-  // Remove the path, so that the alert begins with the cause.
-  const cause = { ...failure, message: failure.message.replace(PATH_BEFORE_CAUSE, '') };
-
-  // On a standby, a permanent error means that this node's credentials or settings are invalid. No other node
-  // can see that, so it gets the topic `access`, which each node reports itself. A temporary error is an
-  // outage, which the leader also sees and reports.
-  if (state.role === 'standby' && !meaningOf(failure.code).isRetryable) {
-    const prefix = `${state.node} cannot store snapshots if it becomes the leader: `;
-    return toProblem('access', withRetrySteps(cause, state), { prefix, destination: name });
-  }
-
+  const cause = withoutPath(failure);
   if (hasUploadFailed) {
     // The next attempt to upload can be an hour away, so the fix includes the command that retries now.
     const prefix = `${describeGap([destination])}: `;

@@ -8,16 +8,8 @@ import { randomBytes } from 'node:crypto';
 import { Readable } from 'node:stream';
 import { baseName, joinKey, listedKey, type ObjectKey } from '../../base/object-key.ts';
 import { formatTime, MINUTE_MS } from '../../base/units.ts';
-import {
-  type ErrorCode,
-  hasCode,
-  ignoreCodes,
-  ignoreFailure,
-  SnapshotError,
-  toExpectedError,
-} from '../../errors.ts';
+import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { PutOptions } from '../contract.ts';
-import { areCredentialsInvalid } from '../errors.ts';
 import type { BucketProtection, ListedVersion, VersionedKey } from '../protection.ts';
 import type { SnapshotFolder } from '../snapshots/folder.ts';
 import type { Storage } from '../storage.ts';
@@ -54,14 +46,6 @@ export function probeName(suffix = randomBytes(6).toString('hex')): string {
 /** Returns the time at the destination, whose clock decides when a lock expires. */
 export function serviceTimeMs({ skewMs = 0 }: Storage): number {
   return Date.now() - skewMs;
-}
-
-/**
- * Whether the service has refused this particular request with one of these codes. Invalid or expired
- * credentials do not count, because they prove nothing.
- */
-export function isRefusal(error: SnapshotError, ...codes: readonly ErrorCode[]): boolean {
-  return codes.includes(error.code) && !areCredentialsInvalid(error);
 }
 
 /** Returns the message of an error without the location of the probe. */

@@ -20,14 +20,7 @@ import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError } f
 import type { BucketProtection } from '../protection.ts';
 import type { Storage } from '../storage.ts';
 import { readBytes, storeBytes } from '../store.ts';
-import {
-  isRefusal,
-  PROBE_BYTES,
-  type ProbeTarget,
-  probeName,
-  removeProbe,
-  uploadProbe,
-} from './probe-files.ts';
+import { PROBE_BYTES, type ProbeTarget, probeName, removeProbe, uploadProbe } from './probe-files.ts';
 
 const DELETE_TIMEOUT_MS = 5_000;
 /**
@@ -51,8 +44,12 @@ interface ProbeOptions {
 
 export interface ProbeResult {
   readonly location: string;
-  /** The credentials can only write, which is a valid setup. The test object is then still there. */
+  /** The credentials cannot list, read or delete. The test object is then still there. */
   readonly isWriteOnly: boolean;
+  /** Why the destination has refused the listing. */
+  readonly listError: SnapshotError | undefined;
+  /** The error of the deletion, if the credentials lack the permission for it. */
+  readonly deleteError: SnapshotError | undefined;
   /**
    * The credentials cannot read. That is usual if they were made for the Lucretius agent, which this program
    * replaces.
@@ -91,7 +88,10 @@ interface AccessSteps {
   readonly removal: Step<'deleted' | 'hidden'>;
 }
 
-/** Writes, reads, lists and deletes a test object to detect missing permissions. */
+/**
+ * Writes, reads, lists and deletes a test object to detect missing permissions. Only the permission to write
+ * is required. The caller decides whether the others are needed.
+ */
 export async function probe(
   target: ProbeTarget,
   { name, triesOverwrite = false }: ProbeOptions,
@@ -216,18 +216,14 @@ async function catchFailure<Value>(work: Promise<Value>, signal: AbortSignal): P
   }
 }
 
-/**
- * Sums up what the credentials can do. If reading, listing and deleting were all refused, the credentials are
- * write-only, which is a valid setup. Any other credentials must be allowed to list and delete, or this
- * throws.
- */
+/** Sums up what the credentials can do. */
 function summarizeAccess({ reading, listing, removal }: AccessSteps) {
   const isUnreadable = hasCode(reading.error, 'storage_denied');
   const isWriteOnly = isUnreadable && listing.error !== undefined && removal.error !== undefined;
-  if (!isWriteOnly && listing.error) throw listing.error;
-  if (!isWriteOnly && hasCode(removal.error, 'storage_denied')) throw removal.error;
   return {
     isWriteOnly,
+    listError: listing.error,
+    deleteError: hasCode(removal.error, 'storage_denied') ? removal.error : undefined,
     isUnreadable,
     isLocked: !isWriteOnly && hasCode(removal.error, 'storage_locked'),
     isCold: hasCode(reading.error, 'object_cold'),
@@ -263,5 +259,5 @@ async function tryToOverwrite(
  */
 function describeOverwrite({ error }: Step<'accepted'>): ProbeResult['overwrite'] {
   if (error === undefined) return 'accepted';
-  return isRefusal(error, 'storage_exists', 'storage_locked', 'storage_denied') ? 'refused' : error;
+  return hasCode(error, 'storage_exists', 'storage_locked', 'storage_denied') ? 'refused' : error;
 }

@@ -3,9 +3,9 @@
 // nothing.
 
 import { joinKey, type ObjectKey } from '../../base/object-key.ts';
-import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
+import { hasCode, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import { type Finding, INVENTED_KEY, isLockOrHold } from '../protection.ts';
-import { isRefusal, messageWithoutLocation, probeName, removeProbe, uploadProbe } from './probe-files.ts';
+import { messageWithoutLocation, probeName, removeProbe, uploadProbe } from './probe-files.ts';
 import { disproved, type ProofLine, unproved } from './proof-line.ts';
 import { ANY_LOCK_END, type ProofContext, type ProtectedProbe } from './protected-probe.ts';
 
@@ -48,8 +48,7 @@ async function testReadWithoutKey(
     const wasRead = await protection.readWithoutKey(key, signal);
     return wasRead ? disproved(setting, 'the probe could be read without the key') : undefined;
   } catch (error) {
-    if (isRefusal(toExpectedError(error, signal), 'storage_misconfigured', 'storage_denied'))
-      return undefined;
+    if (hasCode(toExpectedError(error, signal), 'storage_misconfigured', 'storage_denied')) return undefined;
     throw error;
   }
 }
@@ -70,7 +69,7 @@ async function testInventedKey(context: ProofContext, setting: string): Promise<
     if (!exists) await uploadProbe(storage, key, { role: 'other', probe: { type: 'invented key' } }, signal);
   } catch (thrown) {
     const error = toExpectedError(thrown, signal);
-    if (isRefusal(error, 'storage_misconfigured', 'storage_denied')) return undefined;
+    if (error.code === 'storage_misconfigured' || error.code === 'storage_denied') return undefined;
     if (error.code !== 'storage_exists') throw error;
   }
   const report = await protection

@@ -8,13 +8,12 @@
 import { ONE_ATTEMPT } from '../../base/async/retry.ts';
 import { joinKey } from '../../base/object-key.ts';
 import { formatTime } from '../../base/units.ts';
-import { ignoreFailure, toExpectedError } from '../../errors.ts';
+import { hasCode, ignoreFailure, toExpectedError } from '../../errors.ts';
 import { type Finding, hasLockEnded, isLockOrHold, isStrictMode } from '../protection.ts';
 import { storeBytes } from '../store.ts';
 import { COMPLIANCE_ADVICE, compareWithDefaultRetention } from './default-retention.ts';
 import type { ProbeResult } from './probe.ts';
 import {
-  isRefusal,
   messageWithoutLocation,
   PROBE_BYTES,
   probeName,
@@ -179,7 +178,7 @@ async function tryToDelete(
   const error = await tryDeleteVersion(protection, { key, version: report.version }, signal);
   if (!error) return { outcome: 'deleted' };
   if (error.code === 'storage_locked') return { outcome: 'refused' };
-  if (!isRefusal(error, 'storage_denied'))
+  if (error.code !== 'storage_denied')
     return inconclusive(`the attempt to delete the probe failed: ${messageWithoutLocation(error)}`);
   // Some services deny the deletion without a reason. If these credentials could delete the version of an
   // unlocked probe, only the lock can be the cause.
@@ -310,7 +309,7 @@ async function tryToBypass(
     return hasSucceeded ? describeBypass(lock) : undefined;
   } catch (thrown) {
     const error = toExpectedError(thrown, signal);
-    if (isRefusal(error, 'storage_locked', 'storage_denied')) return undefined;
+    if (hasCode(error, 'storage_locked', 'storage_denied')) return undefined;
     return unproved(lock.setting, `the attempt to bypass the lock failed: ${messageWithoutLocation(error)}`);
   }
 }

@@ -1,6 +1,6 @@
 import { isSystemdCredential } from '../../configuration/local-secrets.ts';
 import { authMethodOf, type LoginSettings } from '../../configuration/login.ts';
-import { meaningOf, type SnapshotError } from '../../errors.ts';
+import type { SnapshotError } from '../../errors.ts';
 
 const RESTART_ADVICE = 'If you replace a systemd credential, run "systemctl restart vault-snapshotd"';
 const UNLOCK_ADVICE =
@@ -15,7 +15,7 @@ const UNLOCK_ADVICE =
  */
 export function explainRejection(rejection: SnapshotError, settings: LoginSettings): SnapshotError {
   // An error with its own advice has another cause, such as a missing auth method.
-  if (rejection.advice !== meaningOf(rejection.code).advice) return rejection;
+  if (!rejection.hasDefaultAdvice) return rejection;
 
   const steps = [rejection.advice];
   const sources = [settings.role_id, settings.secret_id];

@@ -1,6 +1,7 @@
 // A lifecycle rule or a script can delete old snapshots without the daemon. These tests check that
 // `expires_after` prevents an alert about such snapshots, but not about others that are missing.
 
+import { rm } from 'node:fs/promises';
 import { describe, expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
@@ -99,26 +100,42 @@ describe('a destination with "expires_after"', () => {
 });
 
 describe('a destination without "expires_after"', () => {
-  it('needs attention if only the oldest snapshots are missing, and names the value that ends the alert', async () => {
-    const { directory, host, names } = await createHistory(days(30.5, 31, 29, 1));
+  it.each([
+    { which: 'the oldest snapshot', index: 0 },
+    { which: 'a later snapshot', index: 1 },
+  ])('is failing if $which is missing, and the fix names the key', async ({ index }) => {
+    const { directory, host, names } = await createHistory(days(31, 30.5, 1));
 
-    await directory.delete(...names.slice(0, 2));
+    await directory.delete(names[index]!);
 
-    expect((await host.run('--once')).code).toBe(0);
     expect(await host.problems()).toMatchObject([
-      { topic: 'missing', level: 'attention', fix: expect.stringMatching(/"expires_after".*"29d"/) },
+      { topic: 'missing', level: 'failing', fix: expect.stringContaining('set "expires_after"') },
     ]);
-    await host.configure(directory.settings({ expires_after: '29d' }));
+    await host.configure(directory.settings({ expires_after: '30d' }));
     expect(await host.problems()).toEqual([]);
   });
 
-  it('is failing if a snapshot is missing while older ones are there', async () => {
-    const { directory, host, names } = await createHistory(days(10, 31));
+  it('only sends an update when twice as many snapshots are missing', async () => {
+    const { directory, host, names } = await createHistory(days(36, 35, 34, 33, 32, 31));
+    const alertCounts: number[] = [];
 
-    await directory.delete(names[0]!);
+    for (const name of names) {
+      await directory.delete(name);
+      await host.run('--once');
+      alertCounts.push(host.alerts.length);
+    }
 
-    expect(await host.problems()).toMatchObject([
-      { topic: 'missing', level: 'failing', fix: expect.not.stringContaining('expires_after') },
-    ]);
+    expect(alertCounts).toEqual([1, 2, 2, 3, 3, 3]);
+  });
+
+  it('mentions the mount first if a directory is suddenly empty', async () => {
+    const { directory, host } = await createHistory([]);
+
+    await rm(directory.path, { recursive: true });
+
+    const [{ fix = '' } = {}] = (await host.run('--once')).problems;
+    expect(fix).toMatch(
+      new RegExp(`^if the disk of ${directory.path} is not mounted, mount it\\. Otherwise`),
+    );
   });
 });

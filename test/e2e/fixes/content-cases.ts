@@ -142,8 +142,7 @@ export const MISSING: FixCases = [
       return {
         message: '1 snapshot is missing',
         steps: {
-          'set "expires_after" for this destination to the age at which it does, such as "30d"':
-            declareExpiry,
+          'set "expires_after" for this destination to the age at which it does': declareExpiry,
         },
         skips: [ACCEPT_MISSING],
       };

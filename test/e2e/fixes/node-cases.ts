@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { MINUTE_MS } from '../../../src/base/units.ts';
 import { load } from '../../../src/configuration/load.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
+import { createSigningKey } from '../../support/catalog/program-host.ts';
 import { FakeInfisical, infisicalReference, toEnvFile } from '../../support/fakes/fake-infisical.ts';
 import { closeConnection, respondWith } from '../../support/fakes/web-receiver.ts';
 import { Authority } from '../../support/helpers/certificates.ts';
@@ -88,6 +89,34 @@ export const ACCESS: FixCases = [
         message: 'cannot store snapshots if it becomes the leader',
         steps: { "check this destination's credentials": () => host.configure(bucket.settings()) },
         changesConfiguration: true,
+      };
+    },
+  },
+  {
+    name: "about a standby's credentials that can only write",
+    async cause(fixture) {
+      const { host, bucket } = await createStandbyHost(fixture);
+      bucket.refuseListing = () => 'AccessDenied';
+      await fixture.start(host);
+      const declare = () => host.configure(bucketSettingsWith(bucket, { write_only: true }));
+      return {
+        message: 'AccessDenied',
+        steps: { 'set "write_only": true': declare },
+        changesConfiguration: true,
+      };
+    },
+  },
+  {
+    name: "about a standby's signing key that is gone",
+    async cause(fixture) {
+      const { host } = await createStandbyHost(fixture);
+      const signing_key = await createSigningKey();
+      await host.configure({ signing_key, ...(await fixture.createBucket()).settings() });
+      await fixture.start(host);
+      await rename(signing_key.file, `${signing_key.file}.moved`);
+      return {
+        message: 'cannot sign or encrypt snapshots if it becomes the leader',
+        steps: { exists: () => rename(`${signing_key.file}.moved`, signing_key.file) },
       };
     },
   },

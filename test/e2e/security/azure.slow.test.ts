@@ -73,6 +73,7 @@ describe('a write-only SAS token', () => {
       container_name: container,
       endpoint: azurite.endpoint,
       account_key: new URL(await createSasUrl(WRITE_ONLY)).search,
+      write_only: true,
     };
     const fixture = await createProgramFixture(vault.address, role, {
       ...READABLE_LOG,
@@ -86,7 +87,7 @@ describe('a write-only SAS token', () => {
     expect(code).toBe(0);
     const [{ name }] = JSON.parse(stdout).rows;
     expect(linesOf({ lines: stderr.trim().split('\n') }, 'snapshot_not_compared')).toMatchObject([
-      { level: 'warn', code: 'storage_denied' },
+      { level: 'info', code: 'storage_denied' },
     ]);
     const client = azurite.service.getContainerClient(container);
     const manifest = JSON.parse(

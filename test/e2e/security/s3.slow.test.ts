@@ -189,7 +189,9 @@ describe('a policy without s3:GetObject', () => {
 describe('the write-only policy', () => {
   it('stores snapshots that the read-only policy can list and verify', async () => {
     await makeBucket(minio, bucket);
-    await runProgram(['--once', '--config', (await createFixture('s3-write-only')).config]);
+    const writer = await createFixture('s3-write-only', {}, { write_only: true });
+    for (const command of ['check', '--once'])
+      expect(await runProgram([command, '--config', writer.config])).toMatchObject({ code: 0 });
     const reader = await createFixture('s3-read-only');
     expect(await runProgram(['verify', '--config', reader.config])).toMatchObject({
       code: 0,

@@ -29,7 +29,7 @@ const ERRORS: Readonly<
     status: 403,
     aws: 'AccessDenied',
     gcp: 'forbidden',
-    azure: 'AuthorizationFailure',
+    azure: 'AuthorizationPermissionMismatch',
     vault: 'permission denied',
   },
   throttled: {

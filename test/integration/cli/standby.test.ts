@@ -3,12 +3,7 @@
 
 import { expect, it } from 'vitest';
 import { createCliFixture, runJson, startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
-import { LEADER_STATUS, ok } from '../../support/fixtures/vault-client-fixture.ts';
-
-const STANDBY = {
-  'sys/leader': ok({ ...LEADER_STATUS, is_self: false, leader_address: 'https://vault-3.invalid:8200' }),
-  'sys/health': ok({ initialized: true, sealed: false, standby: true, ha_connection_healthy: true }),
-};
+import { STANDBY_RESPONSES } from '../../support/fixtures/vault-client-fixture.ts';
 
 it.each([
   { command: ['list'], hours: [30] },
@@ -19,7 +14,9 @@ it.each([
   command,
   hours,
 }) => {
-  const fixture = await createCliFixture({ settings: { addr: (await startFakeLeader(STANDBY)).address } });
+  const fixture = await createCliFixture({
+    settings: { addr: (await startFakeLeader(STANDBY_RESPONSES)).address },
+  });
   for (const age of hours) await fixture.put(age);
   expect(await runJson(fixture, ...command)).toMatchObject({
     code: 0,

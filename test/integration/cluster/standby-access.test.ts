@@ -15,13 +15,17 @@ import {
   createClusterFixture,
   destinationOf,
   runFor,
+  startLoop,
 } from '../../support/fixtures/cluster-fixture.ts';
 
-async function createStandby() {
+async function createStandby(isWriteOnly = false) {
   const clock = new FakeClock();
   const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
   addSnapshot(aws, clock.now());
-  const fixture = await createClusterFixture([destinationOf(aws)], { clock, node: 'vault-2' });
+  const fixture = await createClusterFixture([destinationOf(aws, { isWriteOnly })], {
+    clock,
+    node: 'vault-2',
+  });
   fixture.vault.leaderships = [STANDBY];
   const failRequestsWith = (error: Error) => {
     aws.step = () => Promise.reject(error);
@@ -37,22 +41,32 @@ function alertsOf({ state, clock }: ClusterFixture): readonly string[] {
   return reported.map(({ topic, level, message }) => `${level} ${topic}: ${message}`);
 }
 
-it('reports and logs that its credentials for a bucket were revoked', async () => {
+it('reports and logs within five minutes that its credentials for a bucket were revoked', async () => {
   const { fixture, failRequestsWith } = await createStandby();
-  await runFor(fixture, MINUTE_MS);
+  const { loop, stop } = startLoop(fixture);
+  await fixture.clock.advance(MINUTE_MS);
   failRequestsWith(new SnapshotError('storage_denied', 'access denied'));
-  await runFor(fixture, 20 * MINUTE_MS);
-  expect(alertsOf(fixture)).toEqual([
+  await fixture.clock.advance(5 * MINUTE_MS);
+  await stop();
+  expect(alertsOf({ ...fixture, state: loop.state })).toEqual([
     'attention access: vault-2 cannot store snapshots if it becomes the leader: access denied',
   ]);
   expect(fixture.log.of('list_failed')).toMatchObject([{ level: 'warn', fields: { destination: 'aws' } }]);
 });
 
 it.each([
-  { what: 'an unknown key', name: 'InvalidAccessKeyId', count: 1 },
-  { what: 'credentials that can only write', name: 'AccessDenied', count: 0 },
-])('sends $count alerts if the first listing fails because of $what', async ({ name, count }) => {
-  const { fixture, failRequestsWith } = await createStandby();
+  { name: 'AccessDenied', isWriteOnly: false, count: 1 },
+  { name: 'AccessDenied', isWriteOnly: true, count: 0 },
+  { name: 'InvalidAccessKeyId', isWriteOnly: false, count: 1 },
+  { name: 'InvalidAccessKeyId', isWriteOnly: true, count: 1 },
+  { name: 'RequestTimeTooSkewed', isWriteOnly: true, count: 1 },
+  { name: 'AuthorizationFailure', isWriteOnly: true, count: 1 },
+])('sends $count alerts if the first listing fails with $name, and "write_only" is $isWriteOnly', async ({
+  name,
+  isWriteOnly,
+  count,
+}) => {
+  const { fixture, failRequestsWith } = await createStandby(isWriteOnly);
   failRequestsWith(Object.assign(new Error('forbidden'), { name, statusCode: 403 }));
   await runFor(fixture, MINUTE_MS);
   expect(alertsOf(fixture)).toHaveLength(count);

@@ -22,10 +22,22 @@ it.each<[string, Partial<Record<FaultStep, SnapshotError>>, object | string]>([
   ['deletion of locked objects', { delete: LOCKED }, { isLocked: true, isWriteOnly: false }],
   ['reading from an archive tier', { read: new SnapshotError('object_cold', 'cold') }, { isCold: true }],
   ['only reading', { stat: DENIED, read: DENIED }, { isUnreadable: true, isWriteOnly: false }],
-  ['only listing', { list: DENIED }, 'memory: raft_snapshots/: no'],
-  ['only deletion', { delete: DENIED }, 'memory: raft_snapshots/probe: no'],
+  [
+    'only listing',
+    { list: DENIED },
+    { listError: { message: 'memory: raft_snapshots/: no' }, deleteError: undefined },
+  ],
+  [
+    'only deletion',
+    { delete: DENIED },
+    { listError: undefined, deleteError: { message: 'memory: raft_snapshots/probe: no' } },
+  ],
   ['writing', { open: DENIED }, 'memory: raft_snapshots/probe: no'],
-  ['listing and deletion', { list: DENIED, delete: DENIED }, 'memory: raft_snapshots/: no'],
+  [
+    'listing and deletion',
+    { list: DENIED, delete: DENIED },
+    { isWriteOnly: false, listError: { code: 'storage_denied' }, deleteError: { code: 'storage_denied' } },
+  ],
 ])('detects that the destination denies %s', async (_, denied, expected) => {
   const storage = new MemoryStorage({ reportsChecksum: false });
   for (const [step, error] of Object.entries(denied))

@@ -137,7 +137,10 @@ describe('restricted credentials', () => {
   });
 
   it('reuse their probes if they can only write', async () => {
-    const { bucket, check, runCommand } = await createRestrictedHost(allowOnly(UPLOAD_ACTIONS));
+    const { bucket, check, runCommand } = await createRestrictedHost(allowOnly(UPLOAD_ACTIONS), {
+      ...STRICT_LOCK,
+      write_only: true,
+    });
 
     await check();
     const { code, lines } = await check();

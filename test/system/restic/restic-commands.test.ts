@@ -5,7 +5,10 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
+import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
+import { startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
 import { createProgramFixture } from '../../support/fixtures/program-fixture.ts';
+import { STANDBY_RESPONSES } from '../../support/fixtures/vault-client-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { PROGRAM, runProgram } from '../../support/program/program.ts';
 import { serverBinary, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
@@ -51,4 +54,18 @@ it('reads a restic repository as a user without a name, as in many containers', 
   const listCommand = [PROGRAM, 'list', '--json', '--config', config];
   const { stdout } = await exec('setpriv', ['--reuid=54321', '--clear-groups', ...listCommand]);
   expect(JSON.parse(stdout)).toMatchObject({ rows: [], problems: [] });
+});
+
+it('reports a wrong password on a standby', async () => {
+  const repository = join(await scratchDirectory(), 'repository');
+  await makeRepository(repository);
+  const { address: addr } = await startFakeLeader(STANDBY_RESPONSES);
+  const restic_storage = { repository, password: 'battery' };
+  const host = await ProgramHost.create(await vaultForTest(), { addr, restic_storage });
+  const daemon = host.startDaemon();
+
+  const status = await host.untilStatus('a problem', ({ problems }) => problems.length > 0);
+
+  expect(status).toMatchObject({ code: 77, problems: [{ topic: 'access', code: 'storage_login_failed' }] });
+  await stopDaemon(daemon);
 });

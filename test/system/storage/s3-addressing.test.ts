@@ -143,7 +143,7 @@ it.each([
 it.each([
   ['the certificate is from an unknown CA', 'untrusted', /signed by an unknown CA/],
   ['"s3_force_path_style" is false', 'forbidden', /host name not found/],
-  ['the secret key is wrong', 'wrong-secret', /^storage_denied: .*SignatureDoesNotMatch/],
+  ['the secret key is wrong', 'wrong-secret', /^storage_login_failed: .*SignatureDoesNotMatch/],
   ['the endpoint is the host of another bucket', 'nested', /check that "s3_endpoint" names no bucket/],
   ['credentials that can only write have such an endpoint', 'nested-write-only', /names no bucket/],
 ])('fails and changes nothing if %s', async (_, bucket, failure) => {

@@ -302,17 +302,17 @@ describe('a missing snapshot', () => {
     deleteMatching(aws, snapshotNamesIn(aws)[0]!);
     await runDaemons([leader], 30 * HOUR_MS);
     expect(findProblems(leader.state, clock.now())).toMatchObject([
-      { topic: 'missing', level: 'attention', fix: expect.stringMatching(/"expires_after" .* "2h"/) },
+      { topic: 'missing', level: 'failing', fix: expect.stringContaining('"expires_after"') },
     ]);
   });
 
-  it('is not blamed on a lifecycle rule if only the latest one is left', async () => {
+  it('is reported with all others if only the latest one is left', async () => {
     const { aws, leader, clock } = await createCluster();
     await runDaemons([leader], 5.5 * HOUR_MS);
     for (const name of snapshotNamesIn(aws).slice(0, -1)) deleteMatching(aws, name);
     await runDaemons([leader], 4 * HOUR_MS);
     expect(findProblems(leader.state, clock.now())).toMatchObject([
-      { topic: 'missing', level: 'failing', fix: expect.not.stringContaining('expires_after') },
+      { topic: 'missing', level: 'failing', count: 5 },
     ]);
   });
 

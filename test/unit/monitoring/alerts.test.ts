@@ -403,13 +403,13 @@ it('sends one update when a warning becomes a failure, even if the level or the 
   ]);
 });
 
-it('sends an update when more snapshots are missing than it has reported', async () => {
+it('sends an update when twice as many snapshots are missing as it has reported', async () => {
   const { notifier, messages } = await createFixture();
-  for (const count of [2, 2, 3, 2, 3, 2, 4]) await notifier.notify([withMissing(count)]);
+  for (const count of [2, 2, 3, 4, 2, 4, 7, 9]) await notifier.notify([withMissing(count)]);
   expect(messages.map(({ firing }) => [firing[0]?.kind, firing[0]?.count])).toEqual([
     ['new', 2],
-    ['update', 3],
     ['update', 4],
+    ['update', 9],
   ]);
 });
 

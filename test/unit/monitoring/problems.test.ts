@@ -285,7 +285,6 @@ describe('the list of problems', () => {
           exampleDestination('s3', {
             catalog: exampleCatalog({ breaks: BREAKS }),
             missing: [exampleSnapshot(8 * HOUR_MS).name, exampleSnapshot(9 * HOUR_MS).name],
-            loss_pattern: { kind: 'recent' },
             snapshots: [
               exampleSnapshot(MINUTE_MS, takenBy('clone')),
               oldSnapshot('damaged'),
@@ -510,14 +509,13 @@ describe('the list of problems', () => {
     const destinations = [
       exampleDestination('s3', {
         missing: others.slice(0, 2).map(({ name }) => name),
-        loss_pattern: { kind: 'recent' },
         snapshots: [exampleSnapshot(1), oldSnapshot('damaged')],
       }),
       exampleDestination('gcs', { snapshots: others.slice(0, 1) }),
       exampleDestination('disk', { snapshots: [exampleSnapshot(1), ...others] }),
     ];
     expect(findProblems(exampleState({ destinations }), NOW).map(({ fix }) => fix)).toEqual([
-      'run "vault-snapshotd copy --to s3 --cluster prod-eu" to get 2 back. If they were deleted on purpose, run "vault-snapshotd accept missing --destination s3 --cluster prod-eu"',
+      'run "vault-snapshotd copy --to s3 --cluster prod-eu" to get 2 back. If they were deleted on purpose, run "vault-snapshotd accept missing --destination s3 --cluster prod-eu". If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does',
       'delete it, then run "vault-snapshotd copy --to s3 --cluster prod-eu" to get an intact copy',
     ]);
     const fixesWithoutOtherDestinations = findProblems(
@@ -531,10 +529,10 @@ describe('the list of problems', () => {
 
   it('says on a watcher that the daemon might have a copy, and uses the configuration of the watcher', () => {
     const missing = [exampleSnapshot(8 * HOUR_MS).name];
-    const s3 = exampleDestination('s3', { kind: 'aws', missing, loss_pattern: { kind: 'recent' } });
+    const s3 = exampleDestination('s3', { kind: 'aws', missing });
     const state = exampleState({ role: 'watcher', supervisor: 'systemd', destinations: [s3] });
     expect(findProblems(state, NOW).map(({ fix }) => fix)).toEqual([
-      'if the daemon also reports this, follow its fix, because it might have a copy that the watcher cannot see. Otherwise, no other destination has a copy, so run "vault-snapshotd list --deleted --config /etc/vault.d/watch.json --cluster prod-eu" to see whether the bucket has intact older versions, and undelete those (docs/providers.md). If they were deleted on purpose, run "vault-snapshotd accept missing --cluster prod-eu"',
+      'if the daemon also reports this, follow its fix, because it might have a copy that the watcher cannot see. Otherwise, no other destination has a copy, so run "vault-snapshotd list --deleted --config /etc/vault.d/watch.json --cluster prod-eu" to see whether the bucket has intact older versions, and undelete those (docs/providers.md). If they were deleted on purpose, run "vault-snapshotd accept missing --cluster prod-eu". If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does. To apply the change, run "systemctl reload vault-snapshotd-watch"',
     ]);
   });
 });

@@ -212,7 +212,7 @@ export class FtpsSession {
       if (!isPermanentError(error)) throw error;
       // Some servers quote a command that they reject, and the password must not appear in our message.
       const response = error.message.includes(password) ? error.code : error.message;
-      throw new SnapshotError('storage_denied', `login failed for user "${user}": ${response}`, {
+      throw new SnapshotError('storage_login_failed', `login failed for user "${user}": ${response}`, {
         advice: 'check "user" and "password"',
       });
     }

@@ -119,10 +119,8 @@ const ERROR_NAMES: readonly (readonly [RegExp, string])[] = [
   [/wrong password|password .*incorrect/i, 'restic 12'],
   [/no space left|disk quota exceeded|insufficient storage/i, 'ENOSPC'],
   [/read-only file system/i, 'EROFS'],
-  [
-    /\(40[13]\)|status: 40[13]|unauthorized|permission ?denied|access ?denied|not permitted|credential|InvalidAccessKey|SignatureDoesNot/i,
-    'EACCES',
-  ],
+  [/\(401\)|status: 401|unauthorized|InvalidAccessKey|SignatureDoesNot/i, '401'],
+  [/\(403\)|status: 403|permission ?denied|access ?denied|not permitted|credential/i, 'EACCES'],
   [/unknown authority/, 'SELF_SIGNED_CERT_IN_CHAIN'],
   [/no matching ID|not found in snapshot/i, 'ENOENT'],
   [

@@ -147,7 +147,7 @@ function explainLoginError(error: Error & { readonly level?: string }, settings:
       advice: 'set "private_key", or set SSH_AUTH_SOCK to the socket of a running SSH agent',
     });
   if (error.level !== 'client-authentication') return error;
-  return new SnapshotError('storage_denied', `login failed for user "${settings.user}"`, {
+  return new SnapshotError('storage_login_failed', `login failed for user "${settings.user}"`, {
     advice: loginAdvice(settings),
   });
 }

@@ -293,7 +293,7 @@ describe('retention', () => {
     expect(remainingDays(storage)).toEqual([1, 3, 4]);
   });
 
-  it('is skipped with write-only credentials', async () => {
+  it('is skipped if the listing is denied', async () => {
     const storage = storageWith([1, 2, 3]);
     for (const nth of [1, 2]) storage.inject({ step: 'list', nth, error: DENIED });
     expect(await prune(await createCheckedCluster(storage))).toBeUndefined();

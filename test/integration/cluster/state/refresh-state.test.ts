@@ -85,21 +85,21 @@ describe('a check', () => {
     fixture.vault.leaderships = [STANDBY];
     addSnapshot(aws, todayAt('12:00'));
     const { stop } = startLoop(fixture);
-    await clock.advance(14 * MINUTE_MS);
+    await clock.advance(4 * MINUTE_MS);
     expect(countListRequests(aws)).toBe(1);
-    await clock.advance(45 * MINUTE_MS);
-    expect(countListRequests(aws)).toBe(4);
+    await clock.advance(55 * MINUTE_MS);
+    expect(countListRequests(aws)).toBe(12);
     // The next snapshot is due, so this standby lists the bucket every minute until the leader has stored it.
     await clock.advance(5 * MINUTE_MS);
-    expect(countListRequests(aws)).toBe(9);
+    expect(countListRequests(aws)).toBe(17);
     addSnapshot(aws, todayAt('13:00'));
-    await clock.advance(10 * MINUTE_MS);
+    await clock.advance(4 * MINUTE_MS);
     // This is only one more listing, but it takes two requests now that there are two snapshots.
-    expect(countListRequests(aws)).toBe(11);
+    expect(countListRequests(aws)).toBe(19);
     fixture.vault.leaderships = [LEADER];
     await clock.advance(MINUTE_MS);
     await stop();
-    expect(countListRequests(aws)).toBe(13);
+    expect(countListRequests(aws)).toBe(21);
   });
 
   it.each(['vault', 'aws'])('does not wait for a hanging server, and reports it: %s', async (server) => {
@@ -358,7 +358,7 @@ describe('write-only credentials', () => {
   it('are no problem for a daemon, which knows whether its uploads succeed', async () => {
     const clock = new FakeClock();
     const writeOnly = new WriteOnlyStorage({ name: 'strict', now: () => clock.now() });
-    const fixture = await createClusterFixture([destinationOf(writeOnly)], { clock });
+    const fixture = await createClusterFixture([destinationOf(writeOnly, { isWriteOnly: true })], { clock });
     await runFor(fixture, HOUR_MS / 2);
     await runFor(fixture, 2 * HOUR_MS);
     expect(snapshotTimesIn(writeOnly).map((time) => time.slice(11))).toEqual(['12:00', '13:00', '14:00']);
@@ -366,9 +366,8 @@ describe('write-only credentials', () => {
   });
 
   it('are a problem for a watcher', async () => {
-    const fixture = await createClusterFixture([destinationOf(new WriteOnlyStorage({ name: 'strict' }))], {
-      vault: undefined,
-    });
+    const destination = destinationOf(new WriteOnlyStorage({ name: 'strict' }), { isWriteOnly: true });
+    const fixture = await createClusterFixture([destination], { vault: undefined });
     const { role, destinations } = await checkNow(fixture);
     expect({ role, destinations }).toMatchObject({
       role: 'watcher',

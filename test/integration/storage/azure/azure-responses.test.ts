@@ -65,7 +65,7 @@ const inEveryCall = (name: ResponseName, code: string, advice: string) =>
   (Object.keys(CALLS) as Call[]).map((call): ErrorCase => [name, call, code, advice]);
 
 it.each<ErrorCase>([
-  ...inEveryCall('firewall', 'storage_denied', 'firewall'),
+  ...inEveryCall('firewall', 'storage_login_failed', 'firewall'),
   ...inEveryCall('unknownVersion', 'storage_misconfigured', '"api_version"'),
   ['missingRole', 'put', 'storage_denied', 'Storage Blob Data Contributor'],
   ['archived', 'read', 'object_cold', 'az storage blob set-tier'],

@@ -103,7 +103,7 @@ describe('S3', () => {
   it('names the .env files of the daemon and of recoveries if it finds no credentials', async () => {
     const block = { s3_bucket: 'bucket', s3_region: 'eu-west-3' };
     await expect(headersOf('aws', block)).rejects.toMatchObject({
-      code: 'storage_denied',
+      code: 'storage_login_failed',
       advice: expect.stringMatching(/snapshot\.env.*recovery\.env/),
     });
   });
@@ -280,7 +280,7 @@ describe('Google Cloud Storage', () => {
     tokens.refusal = refusal;
     const storage = open({ credentials_file: await createFile(await createWorkloadIdentity(tokens)) });
     const error: unknown = await storage.stat(KEY, NEVER_ABORTED).catch((thrown: unknown) => thrown);
-    expect(error).toMatchObject({ code: 'storage_denied' });
+    expect(error).toMatchObject({ code: 'storage_login_failed' });
     expect(inspect(error, { depth: 20, showHidden: true })).not.toContain('token-of-the-pod');
   });
 

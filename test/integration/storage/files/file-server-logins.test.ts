@@ -77,14 +77,14 @@ describe('an SFTP login', () => {
     [
       'a wrong password',
       async () => ({ private_key: undefined, password: 'wrong' }),
-      { code: 'storage_denied' },
+      { code: 'storage_login_failed' },
     ],
     [
       'an unknown key',
       async () => ({
         private_key: await createKeyFile(await readFile((await createOtherKey()).file, 'utf8')),
       }),
-      { code: 'storage_denied', advice: expect.stringContaining('authorized_keys') },
+      { code: 'storage_login_failed', advice: expect.stringContaining('authorized_keys') },
     ],
     [
       'a key without its passphrase',

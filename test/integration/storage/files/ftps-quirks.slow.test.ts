@@ -73,7 +73,10 @@ describe('an FTPS destination', () => {
     [
       'a wrong password',
       { password: `not ${PASSWORD}` },
-      { code: 'storage_denied', message: expect.stringContaining('login failed for user "backup": 530') },
+      {
+        code: 'storage_login_failed',
+        message: expect.stringContaining('login failed for user "backup": 530'),
+      },
     ],
     [
       'implicit TLS on a port for explicit TLS',

@@ -94,7 +94,7 @@ export function describeFaults(name: string, binary: string): void {
         `install ${program}`,
       ],
       ['there is no repository', { repository: '/nowhere' }, 'storage_misconfigured', '', 'init"'],
-      ['the password is wrong', { password: 'battery' }, 'storage_denied', '', '"password"'],
+      ['the password is wrong', { password: 'battery' }, 'storage_login_failed', '', '"password"'],
       [
         'the server is down',
         { repository: 'rest:http://127.0.0.1:1/' },
@@ -164,7 +164,7 @@ export function describeFaults(name: string, binary: string): void {
       );
       // If a REST server rejects its credentials, rustic reports that there is no repository.
       expect(error).toMatchObject({
-        code: program === 'rustic' ? 'storage_misconfigured' : 'storage_denied',
+        code: program === 'rustic' ? 'storage_misconfigured' : 'storage_login_failed',
       });
       expect(String(error)).not.toMatch(/wrong(\/|%2F)p/);
       const [recordedArguments, recordedEnvironment] = await Promise.all(

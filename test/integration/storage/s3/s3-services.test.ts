@@ -213,7 +213,7 @@ describe('the checksum and the condition', () => {
   it('are not blamed for a wrong secret key', async () => {
     const { storage, adaptations } = await openService([], { secret_access_key: 'wrong' });
     await expect(put(storage, 'snapshot')).rejects.toMatchObject({
-      code: 'storage_denied',
+      code: 'storage_login_failed',
       advice: expect.stringContaining('credentials'),
     });
     expect(adaptations).toEqual([]);
@@ -349,7 +349,7 @@ describe('an error', () => {
   it('has the reason why a HEAD has failed', async () => {
     const { storage } = await openService([() => ({ status: 400, code: 'ExpiredToken' })]);
     await expect(storage.stat(KEY, NEVER_ABORTED)).rejects.toMatchObject({
-      code: 'storage_denied',
+      code: 'storage_login_failed',
       message: expect.stringContaining('ExpiredToken'),
     });
   });

@@ -18,7 +18,7 @@ const keys = {
   path: defineKey(
     'path',
     'Directory for the snapshots. If it is on a separate mount, add `RequiresMountsFor=` to the systemd unit. Otherwise, snapshots go to the root disk while nothing is mounted.',
-    { required: true, example: '/var/lib/vault-snapshotd/snapshots' },
+    { required: true, example: '/var/backups/vault-snapshotd' },
   ),
 } as const satisfies KeyDefinitions;
 

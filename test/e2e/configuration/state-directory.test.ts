@@ -11,6 +11,7 @@ import {
   sharedVault,
   startIdleDaemon,
 } from '../../support/fixtures/program-fixture.ts';
+import { runInProcess } from '../../support/program/in-process.ts';
 import { runProgram, startProgram } from '../../support/program/program.ts';
 
 const { vault, role } = await sharedVault();
@@ -98,4 +99,18 @@ it.each([
   expect(code).toBe(1);
   expect(stdout + stderr).toContain('status.sock: invalid response from the daemon');
   expect(stdout + stderr).not.toContain('hvs.secret');
+});
+
+it.each([
+  { suffix: '/snapshots', noteCount: 1 },
+  { suffix: '', noteCount: 1 },
+  { suffix: '-snapshots', noteCount: 0 },
+])('has $noteCount notes in "check" about a destination at STATE$suffix', async ({ suffix, noteCount }) => {
+  const fixture = await createProgramFixture(vault.address, role, { canary: 'secret/data/canary' });
+  await fixture.configure({ local_storage: { path: `${fixture.state}${suffix}` } });
+
+  const { code, stdout } = await runInProcess(['check', '--offline', '--config', fixture.config]);
+
+  expect(code).toBe(0);
+  expect(stdout.match(/is inside the state directory/g) ?? []).toHaveLength(noteCount);
 });

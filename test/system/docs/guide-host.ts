@@ -60,7 +60,7 @@ export class GuideHost {
     for (const unit of OLD_AGENTS)
       await rm(this.path(`/etc/systemd/system/${unit}.service`), { force: true });
     await this.must(
-      'rm -rf /etc/vault.d /etc/vault-snapshotd/* /srv/* /var/lib/vault-snapshotd /etc/systemd/system/*.d /etc/consul.d /root/*',
+      'rm -rf /etc/vault.d /etc/vault-snapshotd/* /srv/* /var/lib/vault-snapshotd /var/backups/vault-snapshotd/* /etc/systemd/system/*.d /etc/consul.d /root/*',
     );
     await this.must(
       'systemctl daemon-reload; systemctl reset-failed; install -d -m 0750 -o vault -g vault /etc/vault.d; journalctl --rotate --vacuum-size=1 2>/dev/null',

@@ -37,9 +37,7 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
   const { rows } = JSON.parse(await host.must('sudo vault-snapshotd list --json'));
   expect(rows.length).toBeOneOf([2, 3]);
   for (const { name } of rows.slice(-2))
-    await host.must(
-      `sudo ls /var/lib/vault-snapshotd/snapshots/${name} /srv/s3/${BUCKET}/raft_snapshots/${name}`,
-    );
+    await host.must(`sudo ls /var/backups/vault-snapshotd/${name} /srv/s3/${BUCKET}/raft_snapshots/${name}`);
   await host.must('sudo vault-snapshotd verify --all');
   expect(await host.must('sudo vault-snapshotd status')).toContain(': all good: ');
   expect(await host.must('systemctl is-enabled vault-snapshotd')).toBe('enabled\n');
@@ -50,7 +48,18 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
   await expectOwnDaemonToBeFound(host);
   await host.must('sudo systemctl stop vault-snapshotd && sudo journalctl --sync');
   expect(await host.must('sudo journalctl --unit vault-snapshotd --priority warning --quiet')).toBe('');
+  await expectSnapshotsToOutliveState(host, rows[0].name);
 });
+
+/** Deleting the state directory neither deletes a snapshot, nor hides that one is missing. */
+async function expectSnapshotsToOutliveState(host: ReadmeHost, name: string): Promise<void> {
+  await host.must('sudo systemctl clean --what=state vault-snapshotd && test ! -e /var/lib/vault-snapshotd');
+  await host.must(`sudo rm /var/backups/vault-snapshotd/${name} && sudo systemctl start vault-snapshotd`);
+  await until('a problem about the missing snapshot', async () => {
+    expect((await host.type('sudo vault-snapshotd status')).stdout).toContain('local: 1 snapshot is missing');
+    return true;
+  });
+}
 
 /**
  * An ordinary user can run a daemon beside the service, although the service's state directory is closed to

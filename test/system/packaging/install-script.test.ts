@@ -15,7 +15,7 @@ import { makeSmallPackages } from './small-packages.ts';
 const CLONE = '/root/clone';
 const SCRIPT = `${CLONE}/packaging/install.sh`;
 const CONFIG = '/etc/vault.d/snapshot.json';
-const SNAPSHOTS = '/var/lib/vault-snapshotd/snapshots';
+const SNAPSHOTS = '/var/backups/vault-snapshotd';
 const CLONED = ['dist', 'docs', 'packaging', 'config.example.json', 'LICENSE'];
 const PAGES = ['README.md', 'CHANGELOG.md', 'SECURITY.md'];
 /** These files of the deb only mean something to Debian's tools. */
@@ -39,7 +39,9 @@ afterAll(() => Promise.all([system?.end(), vault && removeVault(vault)]));
 
 beforeEach(async () => {
   await sh('rm -f /usr/sbin/apparmor_parser /usr/bin/aa-enabled; dpkg --purge vault-snapshotd');
-  await sh(`${SCRIPT} --uninstall; rm -rf /etc/vault.d /etc/vault-snapshotd /var/lib/vault-snapshotd`);
+  await sh(
+    `${SCRIPT} --uninstall; rm -rf /etc/vault.d /etc/vault-snapshotd /var/lib/vault-snapshotd ${SNAPSHOTS}`,
+  );
 });
 
 describe('packaging/install.sh', () => {

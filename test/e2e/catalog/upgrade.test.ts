@@ -5,16 +5,55 @@ import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
+import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 import { Version11Destination } from './setup/version-1.1.ts';
+import { writeVersion20Files } from './setup/version-2.0.ts';
 
 const FAR_FUTURE = '2099-01-01T00:00:00.000Z';
 
 const { vault } = await sharedVault();
 
+describe('an upgrade from version 2.0', () => {
+  it.each([
+    { remaining: 'all files', hasState: true, hasCatalog: true },
+    { remaining: 'only the state directory', hasState: true, hasCatalog: false },
+    { remaining: 'only the destination', hasState: false, hasCatalog: true },
+  ])('keeps the snapshots, the holds and the problems, with $remaining', async ({ hasState, hasCatalog }) => {
+    const directory = await SnapshotDirectory.create();
+    const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 20 }, 'vault-1');
+    const old = await writeVersion20Files(vault, directory, host);
+    const oldSnapshots = await directory.snapshots();
+    if (!hasState) await host.loseState();
+    if (!hasCatalog) await directory.deleteRecords(/^catalog-/);
+
+    const latest = await host.takeSnapshot();
+
+    // With the alert file, the open alerts are not sent again.
+    expect(host.alerts.toSorted()).toEqual(hasState ? [] : ['mass_deletion', 'missing']);
+    expect(await directory.snapshots()).toEqual([...oldSnapshots, latest]);
+    expect(await directory.readRecord('catalog-0000000006.json')).toMatchObject({
+      id: old.id,
+      files: [latest, ...old.files],
+      protections: old.protections,
+      losses: old.losses,
+      breaks: expect.arrayContaining([expect.objectContaining({ name: old.breaks[0].name })]),
+      // A node that still runs version 2.0 needs this field.
+      adopted: [],
+    });
+    expect(await host.run('list')).toMatchObject({
+      rows: Array(5).fill({ state: 'verified' }),
+      problems: [
+        { message: expect.stringContaining('1 snapshot is missing') },
+        { message: 'mass deletion in Vault: app/ lost 12 of 12 secrets' },
+      ],
+    });
+  });
+});
+
 /** Sets up a host without state, whose destination has one snapshot of version 1.1. */
-async function createVersion11Snapshot(key?: { readonly file: string }) {
+async function createVersion11Snapshot(key?: { readonly file: string }, server = vault) {
   const directory = await SnapshotDirectory.create();
-  const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 1, signing_key: key });
+  const host = await ProgramHost.create(server, { ...directory.settings(), retain: 1, signing_key: key });
   const old = await host.takeSnapshot();
   await host.loseState();
   const oldDestination = new Version11Destination(directory, key?.file);
@@ -37,6 +76,20 @@ describe('a snapshot of version 1.1', () => {
       problems: [],
     });
     expect(await host.run('verify', old)).toMatchObject({ code: 0, rows: [{ result: 'intact' }] });
+  });
+
+  it('can be restored, even if its signature is no longer trusted', async () => {
+    const server = await vaultForTest();
+    const engine = await createEngine(server);
+    const { host, old } = await createVersion11Snapshot(await createSigningKey(), server);
+    await engine.deleteSecrets();
+    const { cluster_name } = (await server.request('GET', 'sys/seal-status')).json;
+
+    const restore = await host.run('restore', '--snapshot', old, '--confirm', String(cluster_name));
+
+    expect(restore.code, JSON.stringify(restore)).toBe(0);
+    const secret = await server.request('GET', `${engine.path}secret-0`, undefined, server.rootToken);
+    expect(secret.json).toMatchObject({ data: { value: 'production' } });
   });
 
   it('is kept and reported as unsigned until you sign it again', async () => {

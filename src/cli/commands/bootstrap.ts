@@ -58,6 +58,8 @@ function listNextSteps({ takenAt, seal, kit }: Snapshot): readonly string[] {
     `let services log in again: tokens created after ${time} no longer work`,
     `manually revoke database and cloud credentials that were issued after ${time}`,
     'start the daemon, then run "vault-snapshotd snapshot". If this is a clone, first give it its own prefix or bucket',
+    // A server keeps the name that it has generated during its initialization in memory.
+    'restart and unseal this node when you can: until then, it reports a temporary cluster name, unless its configuration sets one',
   );
   return steps;
 }

@@ -206,6 +206,10 @@ export async function planPrune(
     ),
     restoredAt: restoredAt({ at: now.toISOString(), destinations: [inventory, ...destinations] }),
     ignoredEngines: cluster.ignoredEngines,
+    lastAcceptedAt: destinations
+      .flatMap(({ catalog }) => catalog?.deletion_accepted_at ?? [])
+      .sort()
+      .at(-1),
   };
   return { ...(await planCatalogUpdate(destination, inventory, context, signal)), inventory };
 }

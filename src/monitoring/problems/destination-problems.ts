@@ -5,7 +5,7 @@
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
 import { showsClone } from '../../catalog/breaks.ts';
-import { describeLosses } from '../../catalog/mass-deletion/losses.ts';
+import { describeLosses, type Loss } from '../../catalog/mass-deletion/losses.ts';
 import {
   type ClusterState,
   type DestinationState,
@@ -21,7 +21,7 @@ import { hasMassDeletion } from './reporter.ts';
 
 const FIND_WRITER = 'find out who can write there';
 const SEPARATE_CLUSTERS =
-  'check "addr" and this location. If two clusters share it, give one of them its own prefix and move its snapshots there';
+  'if this cluster has replaced that one, move the suspicious snapshots and their files in manifests/ to another location. If both clusters still use this location, check "addr", give one of them its own prefix and move its snapshots there';
 
 /** Yields the problems with the contents of one destination, the most important first. */
 export function* checkDestinationContents(
@@ -107,9 +107,13 @@ function* checkFileCount(destination: DestinationState, state: ClusterState): Ge
   if (!has_more) return;
   const message = `too many files, so only the latest ${snapshots.length} snapshots are checked`;
   const remove = 'delete old snapshots there, and files that do not belong there';
-  const accept = `If snapshots are then reported as missing, run ${acceptCommand('missing', [destination], state)}`;
-  const advice = `${addRetry(remove, state, 'check')}. ${accept}`;
+  const advice = `${addRetry(remove, state, 'check')}. ${acceptIfMissing(destination, state)}`;
   yield toProblem('too_many_files', { code: 'failed', message, advice, since }, { destination: name });
+}
+
+/** Returns the last step of a fix that removes snapshots which the catalog might still expect. */
+function acceptIfMissing(destination: DestinationState, state: ClusterState): string {
+  return `If snapshots are then reported as missing, run ${acceptCommand('missing', [destination], state)}`;
 }
 
 function* checkDamaged(destination: DestinationState, state: ClusterState): Generator<Problem> {
@@ -130,7 +134,8 @@ function wasOverwritten({ state, manifest, stored_at }: StoredSnapshot, listedAt
   return state === 'unverified' && manifest !== undefined && !isNew;
 }
 
-function* checkSuspicious({ name, snapshots }: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkSuspicious(destination: DestinationState, state: ClusterState): Generator<Problem> {
+  const { name, snapshots } = destination;
   const suspicious = snapshots.filter((snapshot) => snapshot.state === 'suspicious');
   const ourClusterId = state.vault.id;
   const theirClusterId = suspicious[0]?.manifest?.cluster_id ?? ourClusterId;
@@ -138,7 +143,7 @@ function* checkSuspicious({ name, snapshots }: DestinationState, state: ClusterS
   // Never suggest deleting the snapshots of another cluster, because they might be that cluster's only
   // backups.
   const advice = isFromOtherCluster
-    ? addRetry(SEPARATE_CLUSTERS, state, 'check')
+    ? `${addRetry(SEPARATE_CLUSTERS, state, 'check')}. ${acceptIfMissing(destination, state)}`
     : `${addRetry('find out where it comes from, then move or delete it', state, 'check')}. Retention keeps it until then`;
   yield* describeBadSnapshots(name, suspicious, 'suspicious', advice);
 }
@@ -216,7 +221,16 @@ export function checkMassDeletions(state: ClusterState): readonly Problem[] {
   const message = `mass deletion in Vault: ${texts.join(', ')}`;
   const accept = acceptCommand('mass-deletion', affected, state);
   const advice = `to get the secrets back, run "vault-snapshotd recover ${path}". After that, or if the deletion was intended, run ${accept}. The last snapshot from before the deletion is kept until then`;
+  const fix = `${explainUnknownPaths(losses)}${advice}`;
   return [
-    toProblem('mass_deletion', { code: 'suspicious', message, advice, since }, { count: texts.length }),
+    toProblem('mass_deletion', { code: 'suspicious', message, advice: fix, since }, { count: texts.length }),
   ];
+}
+
+/** Says how to get the paths of the engines that only have a UUID. The result is empty if there are none. */
+function explainUnknownPaths(losses: readonly Loss[]): string {
+  const unnamed = losses.filter(({ mount }) => !mount.endsWith('/'));
+  const [oldest] = unnamed.map(({ name }) => name).sort();
+  if (oldest === undefined) return '';
+  return `the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine. To see its PATH, run "vault-snapshotd diff ${oldest} --keys -". Then, `;
 }

@@ -37,7 +37,7 @@ import type { Manifest } from '../../snapshot/manifest.ts';
 import { connectLeader } from '../../vault/leader.ts';
 import { readSnapshot } from '../../vault/snapshot.ts';
 import { writeAuditLog } from '../host-log.ts';
-import { lockRecovery, type Recovery } from '../recovery.ts';
+import { confirmOrThrow, lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { confirmThreshold, type ThresholdRules } from '../secrets/threshold.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
@@ -365,11 +365,9 @@ function explainSnapshotFailure(thrown: unknown, { cluster }: RestoreTarget, pre
 async function confirmNotClone({ recovery, snapshot, target }: RestoreJob): Promise<void> {
   const evidence = findCloneEvidence(snapshot, target);
   if (evidence === undefined) return;
-  recovery.print(evidence);
-  if (await recovery.confirm?.('Is the snapshot from this cluster and not from a clone?')) return;
-  throw new SnapshotError('refused', evidence, {
-    advice: `${CLONE_ADVICE}. If it is from this cluster, run this in a terminal to confirm`,
-  });
+  const advice = `${CLONE_ADVICE}. If it is from this cluster, run this in a terminal to confirm`;
+  const question = 'Is the snapshot from this cluster and not from a clone?';
+  await confirmOrThrow(recovery, new SnapshotError('refused', evidence, { advice }), question);
 }
 
 /** The snapshot after a restore is retried for a while, because the cluster might first hold an election. */

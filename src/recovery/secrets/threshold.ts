@@ -6,7 +6,7 @@ import { formatCount } from '../../base/units.ts';
 import { SnapshotError } from '../../errors.ts';
 import { distinctShares } from '../../snapshot/barrier/barrier.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
-import type { Recovery } from '../recovery.ts';
+import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import type { Snapshot } from '../select/choose.ts';
 
 export interface ThresholdRules {
@@ -20,7 +20,7 @@ export interface ThresholdRules {
  * `--allow-lower-threshold`.
  */
 export async function confirmThreshold(
-  { unseal, print, confirm }: Recovery,
+  recovery: Recovery,
   { name, summary: { seal }, kit }: Snapshot,
   cluster: ClusterFacts,
   { allowLowerThreshold, dryRun }: ThresholdRules,
@@ -30,16 +30,15 @@ export async function confirmThreshold(
   if (kit || (seal && seal.type !== 'shamir')) return;
   // If the archive does not state its threshold, use the number of keys that the operator has provided. If no
   // key has been typed yet, assume the cluster's threshold, so that the check passes for now.
-  const threshold = seal?.threshold ?? (distinctShares(unseal.keys).length || cluster.seal_threshold);
+  const threshold =
+    seal?.threshold ?? (distinctShares(recovery.unseal.keys).length || cluster.seal_threshold);
   if (threshold >= cluster.seal_threshold) return;
 
   const keys = formatCount(threshold, 'unseal key');
   const message = `${name}: opens with ${keys}, but the cluster needs ${cluster.seal_threshold}, so key holders could have forged it`;
-  print(message);
-  if (allowLowerThreshold || dryRun) return;
-  if (await confirm?.(`Did the cluster need only ${keys} when ${name} was taken?`)) return;
-  throw new SnapshotError('refused', message, {
-    advice:
-      'if a rekey has raised the threshold since then, add --allow-lower-threshold. Otherwise, find out who can write to the destination',
-  });
+  if (allowLowerThreshold || dryRun) return recovery.print(message);
+  const advice =
+    'if a rekey has raised the threshold since then, add --allow-lower-threshold. Otherwise, find out who can write to the destination';
+  const question = `Did the cluster need only ${keys} when ${name} was taken?`;
+  await confirmOrThrow(recovery, new SnapshotError('refused', message, { advice }), question);
 }

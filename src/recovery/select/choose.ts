@@ -25,7 +25,7 @@ import { requireContent } from '../../snapshot/receive.ts';
 import type { Spool } from '../../snapshot/spool.ts';
 import { verifySnapshot } from '../../snapshot/verify.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
-import type { Recovery } from '../recovery.ts';
+import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import {
   type Candidate,
   type CandidateList,
@@ -209,6 +209,7 @@ export async function withSnapshot<Result>(
     }
   }
 
+  if (faults.length > 0 && survey.newerElsewhere) print(survey.newerElsewhere.message);
   // No copy could be used. If a copy is in an archive tier, such as S3 Glacier, report that error first: the
   // other copies might be damaged, so the operator needs to know how to retrieve the archived copy.
   throw faults.find(isInArchiveTier) ?? faults[0] ?? survey.newerElsewhere ?? notFoundError(rules);
@@ -236,7 +237,6 @@ async function surveyCandidates(recovery: Recovery, rules: ChoiceRules): Promise
 
   const wantsLatest = !rules.before && !rules.snapshot;
   const newerElsewhere = wantsLatest ? await findNewerElsewhere(recovery, candidates[0], rules) : undefined;
-  if (newerElsewhere && latestTime) recovery.print(newerElsewhere.message);
   return { ...candidateList, latestTime, skipped, newerElsewhere };
 }
 
@@ -276,7 +276,7 @@ function isSameSelector(a: SnapshotSelector, b: SnapshotSelector): boolean {
  * this reads the snapshot's records, checks for a forgery, and applies an emergency kit.
  */
 async function finishPrepared(snapshot: Snapshot, recovery: Recovery, rules: ChoiceRules): Promise<Snapshot> {
-  const { signal, unseal, print, confirm } = recovery;
+  const { signal, unseal, print } = recovery;
   const reader = rules.openReader?.(snapshot.name);
   const readAll = async () => {
     // `finish` returns true if the reader needs another pass.
@@ -287,10 +287,8 @@ async function finishPrepared(snapshot: Snapshot, recovery: Recovery, rules: Cho
   });
 
   const forgerySign = isTrusted(snapshot, rules) ? undefined : findForgedSums(snapshot, unseal.keys);
-  if (forgerySign) {
-    print(forgerySign.message);
-    if (!rules.isReadOnly && !(await confirm?.(`Use ${snapshot.name}?`))) throw forgerySign;
-  }
+  if (forgerySign && rules.isReadOnly) print(forgerySign.message);
+  else if (forgerySign) await confirmOrThrow(recovery, forgerySign, `Use ${snapshot.name}?`);
   return { ...applyEmergencyKit(snapshot, recovery), doubt: snapshot.doubt ?? forgerySign };
 }
 
@@ -408,25 +406,26 @@ function explainFault(
 async function confirmIfDoubtful(
   snapshot: Snapshot,
   { listed, newerElsewhere }: Survey,
-  { print, confirm, unseal }: Recovery,
+  recovery: Recovery,
   rules: ChoiceRules,
 ): Promise<SnapshotError | undefined> {
+  const { print, unseal } = recovery;
   const { name, manifest, destination } = snapshot;
   if (destination?.signatures && !manifest) print(`${name}: is not signed, so it might have been replaced`);
 
   const forgerySign = isTrusted(snapshot, rules)
     ? undefined
     : (findSignOfReplay(snapshot, listed) ?? findForgedSums(snapshot, unseal.keys));
-  if (forgerySign) print(forgerySign.message);
-
   const cloneSign =
     rules.snapshot === undefined && !forgerySign ? findSignOfClone(snapshot, listed) : undefined;
-  if (cloneSign) print(cloneSign.message);
 
   let objection: SnapshotError | undefined;
   if (forgerySign && !rules.isReadOnly) objection = forgerySign;
   else if (rules.mustConfirmOutdated && !rules.dryRun) objection = cloneSign ?? newerElsewhere;
-  if (objection && !(await confirm?.(`Use ${name}?`))) throw objection;
+
+  for (const sign of [newerElsewhere, forgerySign, cloneSign])
+    if (sign && sign !== objection) print(sign.message);
+  if (objection) await confirmOrThrow(recovery, objection, `Use ${name}?`);
   return forgerySign;
 }
 

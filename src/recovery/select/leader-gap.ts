@@ -11,7 +11,7 @@ import { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
 import type { ManifestSummary } from '../../snapshot/stored-snapshot.ts';
 import { canarySibling, parseAnnouncement, withCanaryNamespace } from '../../vault/canary.ts';
 import { writeAuditLog } from '../host-log.ts';
-import type { Recovery } from '../recovery.ts';
+import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import { findCandidates } from './candidates.ts';
 import { type ChoiceRules, readRecords, type Snapshot } from './choose.ts';
 import { readAnnouncedSnapshot } from './live-canary.ts';
@@ -38,12 +38,9 @@ export async function confirmNoGap(
   const gap = await findGap(recovery, snapshot.takenAt, rules);
   if (gap === undefined) return;
   const message = `${snapshot.name}: might be outdated: ${gap.message}`;
-  recovery.print(message);
-  if (rules.dryRun || (await recovery.confirm?.(`Use ${snapshot.name} anyway?`))) return;
-  throw gap.reworded({
-    message,
-    advice: `${gap.advice}. To use the old one, add --snapshot ${snapshot.name}`,
-  });
+  if (rules.dryRun) return recovery.print(message);
+  const advice = `${gap.advice}. To use the old one, add --snapshot ${snapshot.name}`;
+  await confirmOrThrow(recovery, gap.reworded({ message, advice }), `Use ${snapshot.name} anyway?`);
 }
 
 /**

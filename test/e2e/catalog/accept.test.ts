@@ -47,6 +47,25 @@ describe('accept', () => {
     expect(accepted).not.toContain(missing);
   });
 
+  it('also applies to a destination that gets copies of the earlier snapshots later', async () => {
+    const { directory, host } = await causeTwoProblems();
+    await host.accept('missing');
+    await host.accept('mass-deletion');
+    const added = await SnapshotDirectory.create();
+    const local_storage = [
+      { name: 'local', path: directory.path },
+      { name: 'added', path: added.path },
+    ];
+
+    await host.configure({ local_storage });
+    await host.takeSnapshot();
+    expect(await host.run('copy', '--to', 'added')).toMatchObject({ code: 0 });
+    await host.takeSnapshot();
+
+    expect(await added.snapshots()).toEqual(await directory.snapshots());
+    expect(await host.problems()).toEqual([]);
+  });
+
   it('accepts nothing without a problem name, with a wrong one, or without a terminal and --yes', async () => {
     const { host, missing } = await causeTwoProblems();
 

@@ -144,7 +144,7 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
 
     await production.request('DELETE', SECRET, undefined, production.rootToken);
     const recovered = await host.run('recover', SECRET, '--yes', '--keys', await writeKeys(production, host));
-    expect(JSON.stringify(recovered)).toContain('might be from a clone');
+    expect(recovered.stderr.match(/might be from a clone/g)).toHaveLength(1);
     expect(await readSecret(production)).toBeUndefined();
 
     // One return of production could be the end of an abandoned migration, so the alert needs a second one.

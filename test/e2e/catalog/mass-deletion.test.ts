@@ -5,6 +5,9 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { createEngine } from '../../support/catalog/engine.ts';
+import { ProgramHost } from '../../support/catalog/program-host.ts';
+import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { SnapshotProxy } from '../../support/fakes/vault/snapshot-proxy.ts';
 import { createRecoveryFixture } from '../../support/fixtures/recovery-fixture.ts';
 import { until } from '../../support/helpers/wait.ts';
@@ -171,6 +174,23 @@ describe.each([
     for (const path of ['small', 'pki', 'transit']) await remove(`sys/mounts/${path}`);
     expect(await findLosses()).toEqual(losses);
   });
+});
+
+it('says how to get the path of a disabled engine if the token cannot read sys/mounts', async () => {
+  const vault = await vaultForTest();
+  const engine = await createEngine(vault);
+  const directory = await SnapshotDirectory.create();
+  const host = await ProgramHost.create(vault, { ...directory.settings(), token: await createToken(vault) });
+  await host.takeSnapshot();
+  await vault.request('DELETE', `sys/mounts/${engine.path}`, undefined, vault.rootToken);
+  await host.takeSnapshot();
+
+  const [problem] = await host.problems();
+  const [, command = ''] = /run "vault-snapshotd (diff [^"]+)"/.exec(problem?.fix ?? '') ?? [];
+  const keys = [...vault.keys];
+  const { stdout } = await host.runInteractively(command.split(' '), () => keys.shift() ?? '');
+
+  expect(stdout).toMatch(new RegExp(`^${engine.path} .* 24 +0$`, 'm'));
 });
 
 describe('mass_deletion.ignore', () => {

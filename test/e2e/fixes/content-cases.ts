@@ -375,6 +375,22 @@ export const SUSPICIOUS: FixCases = [
       };
     },
   },
+  {
+    name: 'about the snapshots of a cluster that was replaced',
+    async cause(fixture) {
+      const { host, directory } = await createHostWithDirectory(fixture, {}, await vaultForTest());
+      const names = await host.takeSnapshots(2);
+      const { vault } = fixture.servers;
+      const { cluster_id: id } = (await vault.request('GET', 'sys/seal-status')).json;
+      await host.configure({ addr: vault.address, token: vault.rootToken, cluster: { id } });
+      await fixture.start(host);
+      const moveAll = () => Promise.all(names.map((name) => moveAway(directory, name)));
+      return {
+        message: '2 suspicious snapshots',
+        steps: { 'if this cluster has replaced that one': moveAll },
+      };
+    },
+  },
 ];
 
 /** Moves a snapshot and its manifest out of the destination. */

@@ -541,7 +541,7 @@ it.each([
   [VAULT.id, 'find out where it comes from, then move or delete it. Retention keeps it until then'],
   [
     '2',
-    'check "addr" and this location. If two clusters share it, give one of them its own prefix and move its snapshots there',
+    'if this cluster has replaced that one, move the suspicious snapshots and their files in manifests/ to another location. If both clusters still use this location, check "addr", give one of them its own prefix and move its snapshots there. If snapshots are then reported as missing, run "vault-snapshotd accept missing --cluster prod-eu"',
   ],
 ])('never tells you to delete snapshots from another cluster: %s', (cluster_id = '', expected) => {
   const manifest = { ...takenBy('b').manifest, cluster_id };

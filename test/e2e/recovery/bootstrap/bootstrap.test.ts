@@ -71,6 +71,7 @@ async function expectRestored(server: VaultNode, output: RecoveryOutput): Promis
     expect.stringMatching(/^2\. let services log in again: tokens created after 20\d\d-/),
     expect.stringMatching(/^3\. manually revoke database and cloud credentials/),
     expect.stringMatching(/^4\. start the daemon, then run "vault-snapshotd snapshot"/),
+    expect.stringMatching(/^5\. restart and unseal this node .* temporary cluster name/),
   ]);
   const { json } = await server.request('GET', 'app/secret', undefined, source.rootToken);
   expect(json.data).toEqual({ value: 'kept' });

@@ -26,10 +26,11 @@ describe('an upgrade from version 2.0', () => {
     if (!hasState) await host.loseState();
     if (!hasCatalog) await directory.deleteRecords(/^catalog-/);
 
-    const latest = await host.takeSnapshot();
+    const { rows, stderr } = await host.run('--once');
 
-    // With the alert file, the open alerts are not sent again.
-    expect(host.alerts.toSorted()).toEqual(hasState ? [] : ['mass_deletion', 'missing']);
+    // With the alert file, the two open alerts are not sent as new ones.
+    expect(stderr.match(/"kind":"new"/g) ?? []).toHaveLength(hasState ? 0 : 2);
+    const latest = rows[0]?.name;
     expect(await directory.snapshots()).toEqual([...oldSnapshots, latest]);
     expect(await directory.readRecord('catalog-0000000006.json')).toMatchObject({
       id: old.id,

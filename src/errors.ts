@@ -71,6 +71,11 @@ const MEANINGS = {
     exitCode: 77,
     advice: 'check the credentials (has the secret_id expired?) and the auth mount and role in Vault',
   },
+  vault_conflict: {
+    exitCode: 69,
+    isRetryable: true,
+    advice: 'find out who else writes this secret at the same time',
+  },
   vault_error: {
     exitCode: 69,
     isRetryable: true,

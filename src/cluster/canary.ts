@@ -15,6 +15,7 @@ import { isInFuture } from '../snapshot/stored-snapshot.ts';
 import { canarySibling, parseAnnouncement, timeInField } from '../vault/canary.ts';
 import type { Cluster } from './cluster.ts';
 import { graceMs, lastSnapshot, withDueTimes } from './due.ts';
+import type { Task } from './jobs/job.ts';
 import { type ClusterState, type LastSnapshot, type Time, toTime } from './state/cluster-state.ts';
 
 /**
@@ -30,7 +31,7 @@ const IDLE_READ_INTERVAL_MS = 15 * MINUTE_MS;
  */
 export async function writeSnapshotCanary(
   { vault, clock, log, canary: settings }: Cluster,
-  signal: AbortSignal,
+  { reportCanary, signal }: Task,
 ): Promise<Pick<Manifest, 'canary' | 'notes'>> {
   if (settings === undefined) return { canary: null, notes: [] };
   const { mount, path, namespace = null, required } = settings;
@@ -42,9 +43,11 @@ export async function writeSnapshotCanary(
   const result = await bestEffort(write, signal);
   if (result instanceof SnapshotError) {
     if (required) throw result.reworded({ message: `canary: ${result.message}` });
+    reportCanary('canary', result);
     log.warn({ event: 'canary_failed', err: result }, 'the snapshot has no canary');
     return { canary: null, notes: [`no canary: ${result.message}`] };
   }
+  reportCanary('canary', undefined);
   return { canary: { mount, path, namespace, kv_version: result, value, round_id, written_at }, notes: [] };
 }
 
@@ -55,15 +58,16 @@ export async function writeSnapshotCanary(
 export async function announceSnapshot(
   { vault, log, canary: settings }: Cluster,
   { canary, name, node, taken_at }: Manifest,
-  signal: AbortSignal,
+  { reportCanary, signal }: Task,
 ): Promise<void> {
   if (!settings || !canary) return;
   const secret = canarySibling(settings, 'latest');
   const write = (requestSignal: AbortSignal) =>
     vault!.writeCanary(secret, { name, node, taken_at }, requestSignal);
   const result = await bestEffort(write, signal);
-  if (result instanceof SnapshotError)
-    log.warn({ event: 'canary_failed', err: result }, 'other nodes cannot see this snapshot');
+  const error = result instanceof SnapshotError ? result : undefined;
+  reportCanary('latest', error);
+  if (error) log.warn({ event: 'canary_failed', err: error }, 'other nodes cannot see this snapshot');
 }
 
 /**

@@ -28,6 +28,7 @@ const KNOWN_ERRORS: readonly KnownError[] = [
   [/backend is nil/, 'check_failed', 'register the plugin on this node, or use a version that includes it'],
   [/invalid token/, 'vault_denied', 'replace the token: it has expired or was revoked'],
   [/rate limit/, 'vault_error', "exempt this host's IP address from the rate limit quota"],
+  [/check-and-set parameter/, 'vault_conflict'],
   [/missing client token/, 'vault_denied', 'configure credentials, such as "role_id" and "secret_id"'],
 ];
 

@@ -25,6 +25,7 @@ import type { KeepRequest, Manifest } from '../../snapshot/manifest.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import {
+  type CanaryStep,
   type ClusterState,
   type DestinationState,
   type JobState,
@@ -100,6 +101,8 @@ export interface Task {
    * missing.
    */
   reportProtection(destination: string, error: SnapshotError | undefined): void;
+  /** Reports that the canary or a secret next to it was written, or why that has failed. */
+  reportCanary(step: CanaryStep, error: SnapshotError | undefined): void;
   /** Reports whether the run had to skip a snapshot at a destination, because it is in an archive tier. */
   reportArchived(destination: string, isArchived: boolean): void;
   /** Reports that a new catalog is stored at a destination. */

@@ -43,7 +43,7 @@ export async function prepare(run: SnapshotRun): Promise<PreparedRun> {
   // so that the standbys do not report that this daemon has stopped while it reports the real cause.
   const wrongClusterError = findWrongClusterError(cluster, state, facts.cluster_id);
   if (wrongClusterError) throw wrongClusterError;
-  const written = await writeSnapshotCanary(cluster, signal);
+  const written = await writeSnapshotCanary(cluster, run);
   const foreign = findForeignDestinations(cluster, state, facts.cluster_id);
 
   const expectedSize = estimateSnapshotSize(state);

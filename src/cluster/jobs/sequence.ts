@@ -14,6 +14,7 @@ import { SnapshotError } from '../../errors.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
 import { canarySibling, withCanaryNamespace } from '../../vault/canary.ts';
 import type { Cluster, Destination } from '../cluster.ts';
+import type { Task } from './job.ts';
 
 /**
  * Increments the snapshot counter of each destination in Vault, and returns the new numbers for the manifest.
@@ -23,7 +24,7 @@ import type { Cluster, Destination } from '../cluster.ts';
 export async function raiseSequenceNumbers(
   { vault, canary, node, log }: Cluster,
   destinations: readonly Destination[],
-  signal: AbortSignal,
+  { reportCanary, signal }: Task,
 ): Promise<Manifest['sequence']> {
   if (!vault || !canary) return null;
   const secret = canarySibling(canary, 'sequence');
@@ -41,6 +42,7 @@ export async function raiseSequenceNumbers(
     return { numbers, is_first: Object.keys(stored).length === 0 };
   };
   const sequence = await bestEffort(raise, signal);
+  reportCanary('sequence', sequence instanceof SnapshotError ? sequence : undefined);
   if (!(sequence instanceof SnapshotError)) return sequence;
   log.warn({ event: 'canary_failed', err: sequence }, 'the snapshot has no sequence number');
   return null;

@@ -129,9 +129,7 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
   try {
     // As soon as the first destination has stored the snapshot, write its name to Vault for the standbys.
     // `lazily` makes sure that this happens only once.
-    const announce = lazily(async () =>
-      announceSnapshot(cluster, (await snapshot.manifest()).manifest, signal),
-    );
+    const announce = lazily(async () => announceSnapshot(cluster, (await snapshot.manifest()).manifest, run));
     const store = async (destination: Destination) => {
       const copy = await deliver(run, destination, { ...snapshot, expectedSize });
       if (copy) await announce();
@@ -169,8 +167,7 @@ function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnap
       const runFacts = {
         ...written,
         ...stored,
-        sequence:
-          written.canary && (await raiseSequenceNumbers(run.cluster, prepared.destinations, run.signal)),
+        sequence: written.canary && (await raiseSequenceNumbers(run.cluster, prepared.destinations, run)),
         reason: run.reason,
         keep: toKeepField(takenAt, run.keep),
         taken_at: takenAt.toISOString(),

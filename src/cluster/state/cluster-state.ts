@@ -187,6 +187,17 @@ const JobStateSchema = v.object({
 });
 export type JobState = Parsed<typeof JobStateSchema>;
 
+/** The writes to Vault in each snapshot run: the canary, and two of the secrets next to it. */
+const CanaryStepSchema = v.picklist(['canary', 'sequence', 'latest']);
+export type CanaryStep = Parsed<typeof CanaryStepSchema>;
+
+const CanaryFailureSchema = v.object({
+  ...FailureSchema.entries,
+  step: CanaryStepSchema,
+  /** Whether the same step has also failed in the run before. */
+  is_repeated: v.boolean(),
+});
+
 export const ClusterStateSchema = v.object({
   /**
    * When this host last refreshed the state. Before the first refresh, this is the start of the year 1970.
@@ -217,6 +228,8 @@ export const ClusterStateSchema = v.object({
   leads_without_gap_since: v.optional(DateString),
   /** When the leader's daemon last tried to take a snapshot. Only a standby with a canary knows this. */
   leader_tried_at: v.optional(DateString),
+  /** The writes of the canary and the secrets next to it that have not succeeded since they failed. */
+  canary_failures: v.optional(v.array(CanaryFailureSchema)),
   /**
    * What started the daemon or the watcher. The advice in an alert uses this to say how to reload the
    * process. Other commands have no supervisor, and the field is never saved.

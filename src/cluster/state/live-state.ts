@@ -53,7 +53,7 @@ export class LiveState {
   }
 
   updateAllDestinations(change: Change<DestinationState>): void {
-    this.#update((state) => ({ ...state, destinations: state.destinations.map(change) }));
+    this.update((state) => ({ ...state, destinations: state.destinations.map(change) }));
   }
 
   updateDestination(name: string, change: Change<DestinationState>): void {
@@ -64,7 +64,7 @@ export class LiveState {
 
   /** Changes the state of a job. A job that has never run is left out of `jobs`. */
   updateJob(name: string, change: Change<JobState>): void {
-    this.#update(({ jobs, ...state }) => {
+    this.update(({ jobs, ...state }) => {
       const { [name]: job = NEVER_RUN, ...otherJobs } = jobs;
       const changed = change(job);
       const hasRun = !isDeepStrictEqual(changed, NEVER_RUN);
@@ -72,7 +72,7 @@ export class LiveState {
     });
   }
 
-  #update(change: Change<ClusterState>): void {
+  update(change: Change<ClusterState>): void {
     this.#changesSinceRefreshBegan.push(change);
     this.#current = change(this.#current);
   }

@@ -25,6 +25,7 @@ import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Destination, DestinationListing } from '../cluster.ts';
 import { isLatestLost } from '../due.ts';
 import {
+  type CanaryStep,
   type ClusterState,
   type DestinationState,
   type Failure,
@@ -75,6 +76,20 @@ export function withProtectionResult(
     ...destination,
     protection_failure: error && toFailure(error, now, destination.protection_failure),
   };
+}
+
+/** Records the result of writing the canary, or one of the secrets next to it. */
+export function withCanaryResult(
+  state: ClusterState,
+  step: CanaryStep,
+  error: SnapshotError | undefined,
+  now: Date,
+): ClusterState {
+  const { canary_failures = [] } = state;
+  const previous = canary_failures.find((failure) => failure.step === step);
+  const failures = canary_failures.filter((failure) => failure !== previous);
+  if (error) failures.push({ ...toFailure(error, now, previous), step, is_repeated: previous !== undefined });
+  return { ...state, canary_failures: failures };
 }
 
 /** Records that this node has stored a catalog. */

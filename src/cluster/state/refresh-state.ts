@@ -81,6 +81,8 @@ export async function refreshState(
   );
   const key_failure = await checkKeys(cluster, state, signal);
   state = { ...state, leader_tried_at: undefined, destinations: listed, key_failure };
+  // Only the leader writes the canary, and a new leader reports its own failures.
+  if (role === 'standby' || !cluster.canary) state = { ...state, canary_failures: undefined };
   if (role === 'standby') state = await askLeader(cluster, base, state, signal);
 
   const checkedAt = clock.now().toISOString();

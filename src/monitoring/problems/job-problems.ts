@@ -2,11 +2,13 @@
 // as jobs, such as loading the configuration and delivering alerts.
 
 import {
+  type CanaryStep,
   type ClusterState,
   type Failure,
   latestDrill,
   toFailure,
 } from '../../cluster/state/cluster-state.ts';
+import { meaningOf } from '../../errors.ts';
 import { errorOfMarker, isDamage, needsUnsealKeys } from '../../storage/snapshots/markers.ts';
 import { addReload, withRetrySteps } from './fix.ts';
 import { type Problem, toProblem } from './problem.ts';
@@ -46,6 +48,24 @@ export function* checkJobs(state: ClusterState): Generator<Problem> {
       if (isDamage(error)) yield toProblem('damaged', error, { destination, level: 'failing' });
       else yield toProblem(topic, withRetrySteps(error, state, command), { prefix, destination });
     }
+  }
+}
+
+const CANARY_PREFIXES = {
+  canary: 'snapshots have no canary: ',
+  sequence: 'snapshots have no sequence number: ',
+  latest: 'other nodes cannot see the latest snapshot: ',
+} as const satisfies Record<CanaryStep, string>;
+
+/**
+ * Reports failed writes of the canary and the secrets next to it. A temporary error only counts from its
+ * second run, because a single write can fail during any election.
+ */
+export function* checkCanary(state: ClusterState): Generator<Problem> {
+  for (const failure of state.canary_failures ?? []) {
+    if (!failure.is_repeated && meaningOf(failure.code).isRetryable) continue;
+    const prefix = CANARY_PREFIXES[failure.step];
+    yield toProblem('canary', withRetrySteps(failure, state, 'snapshot'), { prefix });
   }
 }
 

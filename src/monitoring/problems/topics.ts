@@ -40,6 +40,7 @@ const CAN_WAIT = 'alerts-that-can-wait';
 const TOPICS = {
   access: { reportedBy: 'each node', resolvedBy: 'listing', delayMs: 5 * MINUTE_MS, guide: CAN_WAIT },
   alias: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
+  canary: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   cleanup: { reportedBy: 'each node', resolvedBy: 'cleanup job', delayMs: HOUR_MS, guide: CAN_WAIT },
   clock: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
   clone: {

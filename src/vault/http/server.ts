@@ -37,6 +37,11 @@ interface RequestOptions {
   readonly namespace?: string | undefined;
   /** The timeout for the whole request, if the default does not fit. */
   readonly timeoutMs?: number;
+  /**
+   * Whether the status 404 counts as a success if the response has data. KV version 2 responds like that for
+   * a deleted secret, whose version is in the data.
+   */
+  readonly includesDeleted?: boolean;
 }
 
 /**
@@ -212,6 +217,7 @@ export class Server {
         this.#exchange(request, timeoutSignal),
       );
       const { statusCode, body } = response;
+      if (options.includesDeleted && statusCode === 404 && isRecord(body) && body.data) return body;
       // The status is checked here, because node-vault would ignore it for every path that contains
       // "sys/health", even that of a secret.
       if (!isSuccess(statusCode) && !isHealthReport(path, response))

@@ -16,6 +16,7 @@ import * as node from './node-cases.ts';
 export const CASES: Readonly<Record<Topic, FixCases>> = {
   access: node.ACCESS,
   alias: jobs.ALIAS,
+  canary: jobs.CANARY,
   cleanup: jobs.CLEANUP,
   clock: node.CLOCK,
   clone: contents.CLONE,

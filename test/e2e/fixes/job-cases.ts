@@ -205,6 +205,26 @@ export const ALIAS: FixCases = [
   },
 ];
 
+export const CANARY: FixCases = [
+  {
+    name: 'about a policy that does not allow the canary',
+    async cause(fixture) {
+      const { vault } = fixture.servers;
+      await vault.write('sys/mounts/canaries', { type: 'kv', options: { version: '1' } });
+      const policy = `${SNAPSHOT_POLICY}path "canaries/daemon*" { capabilities = ["read"] }`;
+      const token = await createToken(vault, {}, policy, 'canary');
+      await fixture.start(
+        (await createHostWithDirectory(fixture, { token, canary: 'canaries/daemon' })).host,
+      );
+      const grant = () =>
+        vault.write('sys/policies/acl/canary', {
+          policy: policy.replace(/"read"] }$/, '"create", "update", "read"] }'),
+        });
+      return { message: 'snapshots have no canary', steps: { "add this to the token's policy": grant } };
+    },
+  },
+];
+
 export const PROTECTION: FixCases = [
   {
     name: 'about a lock that the service ignores',

@@ -4,6 +4,8 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import type { CanaryPath } from '../../../src/vault/canary.ts';
+import { ProgramHost } from '../../support/catalog/program-host.ts';
+import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { createProgramFixture } from '../../support/fixtures/program-fixture.ts';
 import {
   expectSnapshotError,
@@ -28,12 +30,13 @@ describe('a canary', () => {
     for (const [mount, version] of [
       ['secret', '2'],
       ['teams/deep', '2'],
+      ['strict', '2'],
       ['legacy', '1'],
     ]) {
       await vault.write(`sys/mounts/${mount}`, { type: 'kv', options: { version } });
     }
     // Vault responds before a version 2 mount is ready.
-    for (const mount of ['secret', 'teams/deep']) {
+    for (const mount of ['secret', 'teams/deep', 'strict']) {
       await until(
         mount,
         async () =>
@@ -101,6 +104,65 @@ describe('a canary', () => {
   ] as const)('fails with a fix if $what', async ({ location, policy, code }) => {
     const advice = expect.stringMatching(/token's policy|KV secrets engine/);
     expect(await expectSnapshotError(checkAndWrite(location, policy))).toMatchObject({ code, advice });
+  });
+
+  async function createHost(canary: string, policy: string, policyName?: string): Promise<ProgramHost> {
+    const token = await createToken(vault, {}, `${SNAPSHOT_POLICY}${policy}`, policyName);
+    return await ProgramHost.create(vault, {
+      ...(await SnapshotDirectory.create()).settings(),
+      token,
+      canary,
+    });
+  }
+
+  it('is written with the documented policy if the engine has "cas_required", even after a deletion', async () => {
+    await vault.write('strict/config', { cas_required: true });
+    const host = await createHost('strict/canary', `path "strict/data/canary*" ${CAPABILITIES}`);
+    const expectCleanRun = async () =>
+      expect(await host.run('--once')).toMatchObject({
+        problems: [],
+        stderr: expect.not.stringContaining('canary_failed'),
+      });
+
+    await expectCleanRun();
+    await vault.request('DELETE', 'strict/data/canary', undefined, vault.rootToken);
+    await expectCleanRun();
+
+    expect((await host.run('check')).code).toBe(0);
+    expect((await vault.request('GET', 'strict/data/canary', undefined, vault.rootToken)).json).toMatchObject(
+      {
+        data: { data: { round_id: expect.any(String) }, metadata: { version: 2 } },
+      },
+    );
+  });
+
+  it.each([
+    ['', 'snapshots have no canary'],
+    ['-sequence', 'snapshots have no sequence number'],
+    ['-latest', 'other nodes cannot see the latest snapshot'],
+  ])('is a problem until "PATH%s" can be written', async (suffix, effect) => {
+    const name = `partial${suffix}-canary`;
+    const allowed = `path "legacy/${name}*" ${CAPABILITIES}`;
+    const readOnly = `path "legacy/${name}${suffix}" { capabilities = ["read"] }`;
+    const host = await createHost(`legacy/${name}`, `${allowed}\n${readOnly}`, name);
+
+    expect(await host.run('--once')).toMatchObject({
+      code: 0,
+      problems: [{ topic: 'canary', message: `${effect}: the token cannot write legacy/${name}${suffix}` }],
+    });
+    expect((await host.run('check')).problems).toMatchObject([
+      { message: `cannot write legacy/${name}${suffix}` },
+    ]);
+
+    await vault.write(`sys/policies/acl/${name}`, { policy: `${SNAPSHOT_POLICY}${allowed}` });
+    expect((await host.run('--once')).problems).toEqual([]);
+  });
+
+  it('fails "check" if Vault rejects a write that the capabilities allow', async () => {
+    const rule = '{ capabilities = ["create", "update", "read"], denied_parameters = { "*" = [] } }';
+    const host = await createHost('legacy/restricted', `path "legacy/restricted*" ${rule}`);
+
+    expect((await host.run('check')).problems).toMatchObject([{ subject: 'canary', code: 'vault_denied' }]);
   });
 
   it('is still read after its engine was upgraded to version 2', async () => {

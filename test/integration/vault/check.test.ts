@@ -67,12 +67,16 @@ describe('checkVault', () => {
     { content: 'a secret', reply: kvV2Secret({ password: 'hunter2' }), result: 'FAIL' },
   ])('returns $result if the path of the canary contains $content', async ({ reply, result }) => {
     const path = 'secret/data/team/check';
+    const granted = ['', '-latest', '-alive', '-sequence'].map((suffix) => [
+      path + suffix,
+      WRITE_CAPABILITIES,
+    ]);
     const results = await runChecks(
       {
         [MOUNT]: mountReply('2'),
-        [CAPABILITIES]: ok({
-          data: { [SNAPSHOT]: ['read'], [path]: WRITE_CAPABILITIES, [`${path}-latest`]: WRITE_CAPABILITIES },
-        }),
+        [`${MOUNT}-alive`]: mountReply('2'),
+        [CAPABILITIES]: ok({ data: { [SNAPSHOT]: ['read'], ...Object.fromEntries(granted) } }),
+        [`${path}-alive`]: kvV2Secret({ alive: '1' }),
         [path]: reply,
       },
       CANARY,

@@ -112,6 +112,8 @@ export interface Task {
    * It is used if the node cannot record that in the catalog, the stored list of expected snapshots.
    */
   reportDropped(destination: string, names: readonly string[]): void;
+  /** Reports whether the space of deleted snapshots still has to be freed at a destination. */
+  reportNeedsReclaim(destination: string, needsReclaim: boolean): void;
   /** Reports a failure at a destination that the run is going to retry. */
   reportRetry(destination: string, error: SnapshotError): void;
   readonly signal: AbortSignal;

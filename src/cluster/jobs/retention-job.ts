@@ -8,6 +8,7 @@
 
 import { withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
+import { toNote } from '../../base/note.ts';
 import { intervalMs } from '../../base/time/schedule.ts';
 import { describeBreak } from '../../catalog/breaks.ts';
 import type { Catalog } from '../../catalog/catalog.ts';
@@ -15,7 +16,7 @@ import { retryOnConflict, storeCatalog } from '../../catalog/catalog-file.ts';
 import { takeInventory } from '../../catalog/inventory.ts';
 import { planCatalogUpdate } from '../../catalog/update.ts';
 import { KEEP_ALL } from '../../configuration/keys/retention.ts';
-import { hasCode, ignoreFailure, SnapshotError, toSnapshotError } from '../../errors.ts';
+import { hasCode, ignoreFailure, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
 import type { Storage } from '../../storage/storage.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import { restoredAt } from '../due.ts';
@@ -39,7 +40,8 @@ export function retentionJob(cluster: Cluster): Job {
     runsOn: 'leader',
     async run(task) {
       const { state, signal } = task;
-      await forEachDestination(cluster, task, async (destination, { name, due_at, listed_at }) => {
+      await forEachDestination(cluster, task, async (destination, destinationState) => {
+        const { name, due_at, listed_at, needs_reclaim } = destinationState;
         // With a static name (`s3_static_snapshot_name`), each snapshot replaces the previous one, so there
         // is nothing to delete. With `write_only`, the daemon deletes nothing either.
         if (destination.staticName !== undefined || destination.isWriteOnly) return;
@@ -64,7 +66,7 @@ export function retentionJob(cluster: Cluster): Job {
           if (pauseReason.code === 'refused') throw pauseReason;
         }
         const remainingMs = Date.parse(due_at) - clock.now().getTime();
-        if (removed.length > 0) await reclaim(destination.storage, remainingMs, signal);
+        if (removed.length > 0 || needs_reclaim) await reclaim(destination.storage, remainingMs, log, task);
         if (error) throw error;
       });
     },
@@ -73,14 +75,29 @@ export function retentionJob(cluster: Cluster): Job {
 
 /**
  * Frees the space of deleted snapshots in a restic repository, and does nothing at other destinations.
- * Pruning locks the repository, so it must end before the next snapshot is due.
+ * Pruning locks the repository, so it must end before the next snapshot is due. Until it has succeeded, each
+ * run of the job retries it, even if that run deletes nothing.
  */
-async function reclaim(storage: Storage, remainingMs: number, signal: AbortSignal): Promise<void> {
+async function reclaim(storage: Storage, remainingMs: number, log: Log, task: Task): Promise<void> {
   const advice =
     'free the space yourself with "restic prune", or with "rustic prune" if the daemon uses rustic';
-  const message = `${storage.name}: timed out while freeing the space of deleted snapshots`;
-  const timeoutError = () => new SnapshotError('storage_unavailable', message, { advice });
-  await withTimeout(signal, remainingMs, timeoutError, (reclaimSignal) => storage.reclaim(reclaimSignal));
+  const timeoutError = () =>
+    new SnapshotError('storage_unavailable', `${storage.name}: timed out`, { advice });
+  task.reportNeedsReclaim(storage.name, true);
+  try {
+    await withTimeout(task.signal, remainingMs, timeoutError, (signal) => storage.reclaim(signal));
+  } catch (thrown) {
+    const error = toExpectedError(thrown, task.signal);
+    log.warn({ event: 'prune_failed', err: error }, 'cannot free the space of deleted snapshots');
+    throw explainReclaimError(storage, error);
+  }
+  task.reportNeedsReclaim(storage.name, false);
+}
+
+/** Names the step in the error, because the program's own message rarely does. */
+export function explainReclaimError({ name }: Storage, error: SnapshotError): SnapshotError {
+  const cause = toNote(name, error).message;
+  return error.reworded({ message: `${name}: pruning the repository has failed: ${cause}` });
 }
 
 /**

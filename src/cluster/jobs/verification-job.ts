@@ -18,7 +18,7 @@ import { isDamage, makeMarker } from '../../storage/snapshots/markers.ts';
 import { markSnapshot } from '../../storage/snapshots/results.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import { fractionOf } from '../due.ts';
-import type { DestinationState, JobState } from '../state/cluster-state.ts';
+import { type DestinationState, type JobState, NEVER_RUN } from '../state/cluster-state.ts';
 import { forEachDestination, type Job, type Task } from './job.ts';
 
 /** The share of the older snapshots that each run reads. */
@@ -44,7 +44,8 @@ export function verificationJob(
     async run(task) {
       const { state, signal } = task;
       const verify = createVerifier(cluster, reads, signal);
-      await forEachDestination(cluster, task, async (destination, { last, snapshots }) => {
+      await forEachDestination(cluster, task, async (destination, destinationState) => {
+        const { last, snapshots } = destinationState;
         if (destination.isWriteOnly) return;
         // `last` is undefined on a new leader that cannot list its disk. Use the latest snapshot from an
         // earlier listing then. Otherwise, the run would succeed without reading anything, and resolve an
@@ -55,7 +56,7 @@ export function verificationJob(
         const older = snapshots.filter(
           (snapshot) => snapshot.state === 'verified' && snapshot.name !== latest?.name,
         );
-        const sample = older.filter(({ name }) => fractionOf(`${state.at} ${name}`) < share);
+        const sample = chooseSample(older, share, destinationState, state.jobs.verification);
         // A missing snapshot is not an error here, because retention might have deleted it since the listing.
         await readEach(sample, signal, async ({ name }) => {
           await ignoreCodes(verifyHere(name), 'not_found');
@@ -63,6 +64,26 @@ export function verificationJob(
       });
     },
   };
+}
+
+/**
+ * Chooses the older snapshots that a run reads. The choice only changes after a success, so a retry cannot
+ * succeed by skipping the snapshot that has failed. For the same reason, a retry also reads the snapshot that
+ * was the latest one when the failures began.
+ */
+function chooseSample(
+  older: readonly StoredSnapshot[],
+  share: number,
+  { name: destination, since, last }: DestinationState,
+  { last_success, errors }: JobState = NEVER_RUN,
+): readonly StoredSnapshot[] {
+  const seed = last_success?.[destination] ?? since;
+  const failedAt = errors[destination]?.since;
+  const hasNewerSnapshot = failedAt !== undefined && last !== undefined && last.from > failedAt;
+  const formerLatest = hasNewerSnapshot ? older.find(({ stored_at }) => stored_at <= failedAt) : undefined;
+  return older.filter(
+    (snapshot) => snapshot === formerLatest || fractionOf(`${seed} ${snapshot.name}`) < share,
+  );
 }
 
 /**

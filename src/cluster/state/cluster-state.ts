@@ -143,6 +143,8 @@ const DestinationStateSchema = v.object({
    * archive tier.
    */
   skipped_archived: v.optional(v.boolean()),
+  /** Whether this node has deleted snapshots, but has not succeeded in freeing their space yet. */
+  needs_reclaim: v.optional(v.boolean()),
   /** Why this node could not update the extra copy of the latest snapshot (the setting `latest_alias`). */
   alias_failure: v.optional(FailureSchema),
   /** Which object lock or encryption key is missing from the latest snapshot that this node has stored. */

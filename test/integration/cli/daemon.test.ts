@@ -286,6 +286,7 @@ it('runs as a watcher that reports its status, accepts missing snapshots and rel
   await rm(join(fixture.folderOf('a'), (await fixture.stored('a'))[0]!));
   await fixture.configure({ retain: 9 });
   await reload();
+  expect((await fixture.call(['watch', '--reload'])).code).toBe(0);
   await until(
     'the missing snapshot to be reported',
     async () => (await runJson(fixture, 'status')).code === 3,

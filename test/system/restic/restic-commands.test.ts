@@ -1,7 +1,7 @@
 // Tests the built program with a real restic repository as its only destination.
 
 import { execFile } from 'node:child_process';
-import { writeFile } from 'node:fs/promises';
+import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
@@ -40,6 +40,42 @@ it('lists, verifies and restores snapshots in a restic repository', async () => 
   expect(await runCommand('list')).toMatchObject([{ name, state: 'verified', at: ['restic'] }]);
   expect(await runCommand('verify')).toMatchObject([{ name }]);
   expect(await runCommand('drill', '--keys', keys)).toMatchObject([{ name, at: 'restic' }]);
+});
+
+it('reports a failed "restic prune" until it has succeeded, and frees the space with "prune"', async () => {
+  const directory = await scratchDirectory();
+  const [repository, binary, fault, prunes] = ['repository', 'restic', 'fault', 'prunes'].map((name) =>
+    join(directory, name),
+  ) as [string, string, string, string];
+  await makeRepository(repository);
+  const script = `#!/bin/sh
+case " $* " in *" prune "*)
+  if [ -e ${fault} ]; then echo 'Fatal: out of memory' >&2; exit 1; fi
+  echo pruned >>${prunes};;
+esac
+exec restic "$@"
+`;
+  await writeFile(binary, script, { mode: 0o700 });
+  await writeFile(fault, '');
+  const restic_storage = { repository, binary, password: REPOSITORY_PASSWORD };
+  const host = await ProgramHost.create(await vaultForTest(), { restic_storage, retain: 1 });
+  host.variables = { PATH: process.env.PATH ?? '' };
+  const message = expect.stringMatching(/pruning the repository has failed: .*out of memory/);
+
+  await host.takeSnapshot();
+  expect(await host.run('--once')).toMatchObject({ code: 0, problems: [{ topic: 'retention', message }] });
+  // The daemon has nothing to delete, but retries the step that has failed before its start.
+  const daemon = host.startDaemon();
+  await daemon.line(/cannot free the space of deleted snapshots/);
+  expect((await host.run('status')).problems).toMatchObject([{ topic: 'retention', message }]);
+  await stopDaemon(daemon);
+  expect((await host.run('prune')).problems).toMatchObject([{ destination: 'restic', message }]);
+
+  await rm(fault);
+  expect((await host.run('prune')).code).toBe(0);
+  expect(await readFile(prunes, 'utf8')).toBe('pruned\n');
+  host.startDaemon();
+  await host.untilStatus('no problems', ({ rows, problems }) => rows.length > 0 && problems.length === 0);
 });
 
 it('reads a restic repository as a user without a name, as in many containers', async () => {

@@ -239,10 +239,10 @@ async function openRestic(settings: ResticSettings, deps: DriverDeps): Promise<D
       changeLock.run(signal, async () => forget(await snapshotList.withKey(key, signal), signal)),
 
     /**
-     * Prunes the repository, at most once a day. restic locks the whole repository while it prunes. rustic
-     * only marks unused data, and deletes it a day later. With a hot repository, rustic also reads no
-     * archived data. If other backups share the repository, this does nothing, and the operator has to prune
-     * it.
+     * Prunes the repository, unless that has succeeded in the last day. restic locks the whole repository
+     * while it prunes. rustic only marks unused data, and deletes it a day later. With a hot repository,
+     * rustic also reads no archived data. If other backups share the repository, this does nothing, and the
+     * operator has to prune it.
      */
     async reclaim(signal) {
       if (performance.now() < nextPruneAtMs) return;
@@ -250,10 +250,10 @@ async function openRestic(settings: ResticSettings, deps: DriverDeps): Promise<D
       // A restic snapshot without a name lacks our tags, so other backups share this repository.
       if (snapshots.some(({ name }) => name === undefined)) return;
       if (dialect.name === 'restic' && mightRusticBeUploading(snapshots)) return;
-      await changeLock.run(signal, async () => {
-        nextPruneAtMs = performance.now() + DAY_MS;
-        await runChange(['prune'], signal, { idleTimeoutMs: dialect.pruneIdleTimeoutMs });
-      });
+      await changeLock.run(signal, () =>
+        runChange(['prune'], signal, { idleTimeoutMs: dialect.pruneIdleTimeoutMs }),
+      );
+      nextPruneAtMs = performance.now() + DAY_MS;
     },
 
     ...(directory && { freeSpace: () => freeSpaceAt(directory) }),

@@ -9,6 +9,7 @@ import type { Cluster, Destination } from '../../../../src/cluster/cluster.ts';
 import { planPrune, retentionJob } from '../../../../src/cluster/jobs/retention-job.ts';
 import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
+import { findProblems } from '../../../../src/monitoring/problems/problems.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
 import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import { LEADER, STANDBY } from '../../../support/fakes/fake-vault.ts';
@@ -406,8 +407,35 @@ describe('a failure during retention', () => {
     const fixture = await createCheckedCluster(storage);
     expect(await prune(fixture)).toMatchObject({ message: expect.stringContaining('timed out') });
     expect(remainingDays(storage)).toEqual([2, 3]);
-    // This second run deletes nothing, so it does not try to free disk space.
-    expect(await prune(fixture)).toBeUndefined();
+  });
+
+  it('stays a problem until the space is freed, even in runs that delete nothing, and after a restart', async () => {
+    const clock = new FakeClock();
+    let reclaimError: SnapshotError | undefined = DENIED;
+    const storage = Object.assign(new MemoryStorage({ name: 'restic', now: () => clock.now() }), {
+      reclaim: async () => {
+        if (reclaimError) throw reclaimError;
+      },
+    });
+    const fixture = await createClusterFixture([destinationOf(storage, keepLast(1))], { clock });
+    const problems = () => findProblems(fixture.state, clock.now()).map(({ message }) => message);
+    const runDaemonFor = async (ms: number) => {
+      const { stop } = startLoopWithRetention(fixture);
+      await clock.advance(ms);
+      await stop();
+    };
+
+    for (const ms of [HOUR_MS + 10 * MINUTE_MS, 10 * MINUTE_MS]) {
+      await runDaemonFor(ms);
+      expect(problems()).toEqual([
+        'cannot delete old snapshots: pruning the repository has failed: no such right',
+      ]);
+    }
+    expect(fixture.log.of('prune_failed')[0]).toMatchObject({ level: 'warn' });
+
+    reclaimError = undefined;
+    await runDaemonFor(MINUTE_MS);
+    expect(problems()).toEqual([]);
   });
 });
 

@@ -138,6 +138,24 @@ describe('scheduled verification', () => {
     expect(verifiedSnapshots(fixture)).toEqual(['aws 14:00', 'aws 13:00', 'aws 12:00']);
   });
 
+  it('keeps failing until it has read the snapshot that it could not read, even after a newer one', async () => {
+    const { clock, storages, fixture, stop } = await startVerifyingLeader();
+    const [aws] = storages;
+    await clock.advance(2.5 * HOUR_MS - 1);
+    let unreadable = snapshotNamesIn(aws!).at(-1);
+    aws!.step = async (step, key) => {
+      if (step === 'read' && key === `snaps/${unreadable}`) throw DENIED;
+    };
+    await clock.advance(3 * HOUR_MS);
+    expect(fixture.state.jobs.verification?.errors).toMatchObject({ aws: { code: 'storage_denied' } });
+
+    unreadable = undefined;
+    await clock.advance(7 * HOUR_MS);
+    await stop();
+    expect(verifiedSnapshots(fixture)).toContain('aws 14:00');
+    expect(fixture.state.jobs.verification?.errors).toEqual({});
+  });
+
   it('marks a damaged snapshot instead of deleting it, and a new one is taken right away', async () => {
     const { clock, storages, fixture, stop } = await startVerifyingLeader();
     const [aws] = storages;

@@ -61,7 +61,7 @@ const CANARY_PREFIXES = {
  * Reports failed writes of the canary and the secrets next to it. A temporary error only counts from its
  * second run, because a single write can fail during any election.
  */
-export function* checkCanary(state: ClusterState): Generator<Problem> {
+export function* checkCanaryWrites(state: ClusterState): Generator<Problem> {
   for (const failure of state.canary_failures ?? []) {
     if (!failure.is_repeated && meaningOf(failure.code).isRetryable) continue;
     const prefix = CANARY_PREFIXES[failure.step];

@@ -2,6 +2,7 @@
 // arguments from the query of the request, and its result is sent back as JSON.
 
 import { resolve } from 'node:path';
+import { tryParse } from '../base/schema.ts';
 import { toAcceptable } from '../catalog/accept.ts';
 import type { RunResult } from '../cluster/jobs/snapshot-job.ts';
 import { addressOf } from '../cluster/open.ts';
@@ -9,6 +10,7 @@ import type { Failure } from '../cluster/state/cluster-state.ts';
 import { type Fault, SnapshotError, toSnapshotError } from '../errors.ts';
 import type { ControlCommand } from '../monitoring/http/http-service.ts';
 import type { Problem } from '../monitoring/problems/problem.ts';
+import { ManifestSchema } from '../snapshot/manifest.ts';
 import type { ClusterRunner, DelegatedRun } from './cluster-runner.ts';
 
 /** The key of a cluster, with the result of its manual snapshot and its problems afterwards. */
@@ -103,7 +105,7 @@ async function takeSnapshot(
   query: URLSearchParams,
   clusterName: string | null,
 ): Promise<RunResult> {
-  const reason = query.has('before_restore') ? 'before a restore' : undefined;
+  const reason = tryParse(ManifestSchema.entries.reason, query.get('reason'));
   const keep = { ms: Number(query.get('keep_ms')) || 0, also: query.get('keep_also')?.split(',') ?? [] };
   return await findRunner(daemon, clusterName).takeSnapshot(keep, reason);
 }

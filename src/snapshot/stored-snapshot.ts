@@ -5,7 +5,7 @@
 
 import * as v from 'valibot';
 import { DateString, type Parsed } from '../base/schema.ts';
-import { HOUR_MS, MINUTE_MS } from '../base/units.ts';
+import { HOUR_MS } from '../base/units.ts';
 import { SnapshotError } from '../errors.ts';
 import { type Manifest, ManifestSchema, NO_CANARY_NOTE } from './manifest.ts';
 
@@ -15,6 +15,8 @@ const ManifestSummarySchema = v.object({
     .entries,
   /** The IDs of the raft nodes. */
   raft_nodes: v.array(v.string()),
+  /** The addresses of the raft nodes. Version 2.0 did not record them. */
+  raft_addresses: v.optional(v.array(v.string()), []),
   /** Whether `restore` or `recover` took the snapshot without a daemon, possibly on a standby's host. */
   is_saved_by_recovery: v.optional(v.literal(true)),
 });
@@ -85,6 +87,7 @@ export function summarizeManifest(manifest: Manifest): ManifestSummary {
   return {
     ...summary,
     raft_nodes: raft_servers.map(({ id }) => id),
+    raft_addresses: raft_servers.flatMap(({ address }) => address ?? []),
     ...(notes.includes(NO_CANARY_NOTE) && { is_saved_by_recovery: true }),
   };
 }
@@ -140,18 +143,12 @@ export function wasStoredPromptly({ taken_at, stored_at }: StoredSnapshot): bool
   return Math.abs(Date.parse(stored_at) - Date.parse(taken_at)) <= HOUR_MS;
 }
 
-/**
- * A restore is assumed to have ended this long after its safety snapshot, the snapshot that is taken right
- * before the data is replaced.
- */
-export const MAX_RESTORE_DURATION_MS = 15 * MINUTE_MS;
-
 /** The clocks of two nodes are assumed to differ by no more than this. */
 export const MAX_CLOCK_SKEW_MS = 300_000;
 
 /**
- * Returns the latest verified snapshot. Ignores safety snapshots, because the restore that followed has
- * replaced the data that they contain. Also ignores snapshots with a time in the future, which would hide
+ * Returns the latest verified snapshot. Ignores safety snapshots, because they have the data that an operator
+ * wanted to replace. Also ignores snapshots with a time in the future, which would hide
  * that no recent snapshot exists.
  */
 export function latestVerified(
@@ -175,9 +172,18 @@ export function differsFromManifest({ state, manifest }: StoredSnapshot): boolea
   return state === 'damaged' || (state === 'unverified' && manifest !== undefined);
 }
 
-/** Whether the snapshot was taken right before a restore, which has then rolled the cluster back. */
+/** Whether the snapshot was taken right before an attempt to restore, which might have failed. */
 export function isSafetySnapshot({ manifest }: StoredSnapshot): boolean {
   return manifest?.reason === 'before a restore';
+}
+
+/** Returns the snapshots with which `restore` has recorded that it succeeded, latest first. */
+export function findRestores(snapshots: readonly StoredSnapshot[], now: Date): readonly StoredSnapshot[] {
+  const isRecord = (snapshot: StoredSnapshot) =>
+    snapshot.manifest?.reason === 'after a restore' &&
+    snapshot.state === 'verified' &&
+    !isInFuture(snapshot, now);
+  return snapshots.filter(isRecord).sort((a, b) => (a.name < b.name ? 1 : -1));
 }
 
 /**

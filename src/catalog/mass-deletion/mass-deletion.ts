@@ -6,18 +6,13 @@
 import { inParallel } from '../../base/async/parallel.ts';
 import { DAY_MS } from '../../base/units.ts';
 import { ignoreCodes } from '../../errors.ts';
-import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import { isVerifiedRegularSnapshot, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { readManifest, type SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { UNUSABLE_FILE_CODES } from '../../storage/snapshots/signed-files.ts';
 import { findLosses, type Loss } from './losses.ts';
 
 export interface ComparisonRules {
   readonly now: Date;
-  /**
-   * When the last restore ended. Earlier snapshots are not compared, because a restore removes data on
-   * purpose.
-   */
-  readonly restoredAt: string | undefined;
   /** When someone last accepted a mass deletion or a clone. */
   readonly acceptedAt: string | undefined;
   readonly ignoredEngines: readonly string[];
@@ -38,6 +33,21 @@ export interface Comparison {
 }
 
 /**
+ * Selects the verified snapshots that lead up to the cluster's current data, latest first. A restore removes
+ * data on purpose. So the snapshots from before the last restore are left out, except for its source.
+ */
+export function selectSinceRestore(
+  latestFirst: readonly StoredSnapshot[],
+  [restore]: readonly StoredSnapshot[],
+): readonly StoredSnapshot[] {
+  const regular = latestFirst.filter(isVerifiedRegularSnapshot);
+  if (!restore) return regular;
+  const [sourceName] = restore.manifest?.keep?.also ?? [];
+  const source = latestFirst.filter(({ name, state }) => name === sourceName && state === 'verified');
+  return [...regular.filter(({ name }) => name >= restore.name), ...source];
+}
+
+/**
  * Compares the latest snapshot with earlier snapshots, to find a mass deletion. Finds nothing if the latest
  * snapshot was already checked. Rejects if the destination fails.
  */
@@ -47,9 +57,8 @@ export async function checkForMassDeletion(
   rules: ComparisonRules,
   signal: AbortSignal,
 ): Promise<Comparison> {
-  const { isNew, restoredAt, ignoredEngines } = rules;
-  const [latest, ...allEarlier] = latestFirst;
-  const earlier = allEarlier.filter(({ taken_at }) => restoredAt === undefined || taken_at > restoredAt);
+  const { isNew, ignoredEngines } = rules;
+  const [latest, ...earlier] = latestFirst;
   const [previous] = earlier;
   if (!latest || !previous || !isNew(latest.name)) return { losses: [] };
 

@@ -10,6 +10,7 @@ import { findSpoolPath } from '../../configuration/load.ts';
 import { listStateDirectories } from '../../configuration/state-directory.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../monitoring/http/control-client.ts';
+import type { ManualSnapshot } from '../../snapshot/manifest.ts';
 import { findConfig, findUntrustedOwnerOf } from '../clusters/load-configuration.ts';
 import { CONFIG_PATH, type CommandContext } from '../context.ts';
 import { DAEMON_REQUESTS, type DaemonRequest } from './daemon-requests.ts';
@@ -119,9 +120,10 @@ export async function refreshDaemon(context: CommandContext, jobs: readonly stri
  */
 export async function requestSnapshot(
   clusterId: string,
-  query: Readonly<Record<string, string>>,
+  { reason, keep }: ManualSnapshot,
   context: CommandContext,
 ): Promise<string | undefined> {
+  const query = { reason, keep_ms: String(keep.ms), keep_also: keep.also.join() };
   try {
     const status = await askDaemon(DAEMON_REQUESTS.status(), context);
     const clusterStatus = status?.clusters.find(({ vault }) => vault.id === clusterId);

@@ -11,6 +11,7 @@ import type { Cluster, Destination } from '../cluster.ts';
 /** What retention is going to do at a destination, and the listing on which that is based. */
 export interface PlannedPrune extends CatalogUpdate {
   readonly inventory: Inventory;
+  readonly isRetainConfirmed: boolean;
 }
 
 export interface RetentionResult {
@@ -38,7 +39,7 @@ const MAX_FAILURES = 10;
 export async function deleteSnapshots(
   cluster: Cluster,
   destination: Destination,
-  { plan, inventory: { snapshots, leftovers, readError } }: PlannedPrune,
+  { plan, inventory: { snapshots, leftovers, readError }, isRetainConfirmed }: PlannedPrune,
   signal: AbortSignal,
 ): Promise<RetentionResult> {
   const { pauseReason } = plan;
@@ -51,10 +52,9 @@ export async function deleteSnapshots(
   const removed: string[] = [];
   const errors: SnapshotError[] = [];
   let locked = 0;
-  // A run deletes at most ten snapshots or a tenth of all, whichever is more. So if the setting `retain` is
-  // wrong, the log shows deletions for many runs before all snapshots are gone. A backlog still shrinks,
-  // because only one new snapshot arrives between two runs.
-  const maxDeletions = Math.max(10, Math.ceil(snapshots.length / 10));
+  // Unless an operator has confirmed the rule, a run deletes at most ten snapshots or a tenth of all. That
+  // limits the harm of a wrong `retain` at a destination that has no recorded rule yet.
+  const maxDeletions = isRetainConfirmed ? snapshots.length : Math.max(10, Math.ceil(snapshots.length / 10));
 
   /** Resolves with the number of deleted files. Stops at the first failure. */
   const deleteFiles = async (keys: readonly ObjectKey[]): Promise<number> => {

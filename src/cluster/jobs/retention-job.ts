@@ -15,11 +15,11 @@ import type { Catalog } from '../../catalog/catalog.ts';
 import { retryOnConflict, storeCatalog } from '../../catalog/catalog-file.ts';
 import { takeInventory } from '../../catalog/inventory.ts';
 import { planCatalogUpdate } from '../../catalog/update.ts';
-import { KEEP_ALL } from '../../configuration/keys/retention.ts';
+import { describePolicy, KEEP_ALL } from '../../configuration/keys/retention.ts';
 import { hasCode, ignoreFailure, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
+import { findRestores } from '../../snapshot/stored-snapshot.ts';
 import type { Storage } from '../../storage/storage.ts';
 import type { Cluster, Destination } from '../cluster.ts';
-import { restoredAt } from '../due.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { deleteSnapshots, type PlannedPrune, type RetentionResult } from './delete-snapshots.ts';
 import { forEachDestination, type Job, type Task } from './job.ts';
@@ -49,7 +49,7 @@ export function retentionJob(cluster: Cluster): Job {
         // it, because with `--once` there is no later run. A failed listing is reported anyway.
         if (!listed_at && !(await cluster.listings.get(name))) return;
         const log = cluster.log.child({ destination: name });
-        const running = runRetention(cluster, destination, state, task, signal);
+        const running = runRetention(cluster, destination, state, { reporter: task }, signal);
         const { removed, error, pauseReason } = await running.catch((thrown: unknown) => {
           // This program replaces Lucretius's snapshot agent. The message keeps that agent's wording, because
           // users search their logs for it.
@@ -100,11 +100,12 @@ export function explainReclaimError({ name }: Storage, error: SnapshotError): Sn
   return error.reworded({ message: `${name}: pruning the repository has failed: ${cause}` });
 }
 
-/**
- * Tells this node which snapshots are about to be deleted on purpose, so that it does not report them as
- * missing.
- */
-type CatalogReporter = Pick<Task, 'reportCatalog' | 'reportDropped'>;
+interface RetentionOptions {
+  /** Tells this node which snapshots are deleted on purpose, so that it does not report them as missing. */
+  readonly reporter?: Pick<Task, 'reportCatalog' | 'reportDropped'>;
+  /** Whether an operator has confirmed that this node's `retain` replaces the recorded rule right away. */
+  readonly isRetainConfirmed?: boolean;
+}
 
 /**
  * Updates the catalog and deletes old snapshots. Rejects if the catalog cannot be stored. Without a
@@ -115,10 +116,11 @@ export async function runRetention(
   cluster: Cluster,
   destination: Destination,
   state: ClusterState,
-  reporter: CatalogReporter | undefined,
+  options: RetentionOptions,
   signal: AbortSignal,
 ): Promise<RetentionResult> {
   const { storage } = destination;
+  const { reporter } = options;
   const store = async (catalog: Catalog, planned: PlannedPrune) => {
     const stored = await storeCatalog(
       destination,
@@ -131,7 +133,7 @@ export async function runRetention(
     logExtraRetention(cluster.log, stored, planned);
   };
   return await retryOnConflict(async () => {
-    const planned = await planPrune(cluster, destination, state, signal);
+    const planned = await planPrune(cluster, destination, state, options, signal);
     const { catalog, plan, dropped, inventory } = planned;
     if (inventory.readError) {
       if (!reporter) throw inventory.readError;
@@ -168,10 +170,23 @@ async function isFull(storage: Storage, error: unknown, signal: AbortSignal): Pr
 /** Logs the findings that make retention keep more snapshots than usual, but cause no alert. */
 function logExtraRetention(
   log: Log,
-  { destination, breaks }: Catalog,
+  { destination, breaks, lower_retain }: Catalog,
   { inventory, notCompared }: PlannedPrune,
 ): void {
-  const earlierBreaks = new Set(inventory.memory.catalog?.breaks.map(({ name }) => name));
+  const { catalog: previous } = inventory.memory;
+  if (lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at) {
+    const { retain, applies_at } = lower_retain;
+    const advice = 'to apply it now, run "vault-snapshotd prune"';
+    const fields = {
+      event: 'retain_lowered',
+      destination,
+      retain: describePolicy(retain),
+      applies_at,
+      advice,
+    };
+    log.info(fields, '"retain" keeps less than before, so it applies in two days');
+  }
+  const earlierBreaks = new Set(previous?.breaks.map(({ name }) => name));
   for (const newBreak of breaks.filter(({ name }) => !earlierBreaks.has(name))) {
     const fields = {
       event: 'history_changed',
@@ -179,10 +194,7 @@ function logExtraRetention(
       name: newBreak.name,
       reason: describeBreak(newBreak),
     };
-    log.warn(
-      fields,
-      'the cluster was bootstrapped, restored or cloned; keeping the earlier snapshots for two days',
-    );
+    log.warn(fields, 'break in the history; keeping the earlier snapshots for two days');
   }
   if (notCompared) {
     const fields = { event: 'records_not_compared', destination, name: notCompared };
@@ -198,6 +210,7 @@ export async function planPrune(
   cluster: Cluster,
   destination: Destination,
   { vault, destinations }: ClusterState,
+  { isRetainConfirmed = false }: RetentionOptions,
   signal: AbortSignal,
 ): Promise<PlannedPrune> {
   const { name } = destination.storage;
@@ -212,6 +225,8 @@ export async function planPrune(
   const context = {
     now,
     clusterId,
+    node: cluster.node,
+    isRetainConfirmed,
     // With a static name, each snapshot overwrites the previous snapshot. Any other snapshots at the
     // destination are not ours to delete, so keep them all.
     retain: destination.staticName === undefined ? destination.retain : KEEP_ALL,
@@ -221,12 +236,19 @@ export async function planPrune(
     missingAt: new Map(
       destinations.flatMap((candidate) => candidate.missing.map((file) => [file, candidate.name])),
     ),
-    restoredAt: restoredAt({ at: now.toISOString(), destinations: [inventory, ...destinations] }),
+    restores: findRestores(
+      [inventory, ...destinations].flatMap(({ snapshots }) => snapshots),
+      now,
+    ),
     ignoredEngines: cluster.ignoredEngines,
     lastAcceptedAt: destinations
       .flatMap(({ catalog }) => catalog?.deletion_accepted_at ?? [])
       .sort()
       .at(-1),
   };
-  return { ...(await planCatalogUpdate(destination, inventory, context, signal)), inventory };
+  return {
+    ...(await planCatalogUpdate(destination, inventory, context, signal)),
+    inventory,
+    isRetainConfirmed,
+  };
 }

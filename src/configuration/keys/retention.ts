@@ -1,12 +1,14 @@
+import { isDeepStrictEqual } from 'node:util';
 import { isRecord } from '../../base/fields.ts';
+import { formatDuration } from '../../base/units.ts';
 import { parseDuration } from './duration.ts';
 import { describeUnknownKey } from './objects.ts';
 
-export const KEEP_ALL = { last: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0, yearly: 0, withinMs: 0 };
+export const KEEP_ALL = { last: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0, yearly: 0, within_ms: 0 };
 
 /**
  * Which snapshots to keep. `last` and the rules from `hourly` to `yearly` are numbers of snapshots.
- * `withinMs` keeps all snapshots up to this age. If every field is zero, all snapshots are kept.
+ * `within_ms` keeps all snapshots up to this age. If every field is zero, all snapshots are kept.
  */
 export type RetentionPolicy = Readonly<typeof KEEP_ALL>;
 
@@ -27,7 +29,7 @@ export function parseRetention(written: unknown): RetentionPolicy | undefined {
     const key = name.toLowerCase();
     const rule = COUNT_RULES.find((ruleName) => ruleName === key);
     if (rule) policy[rule] = parseCount(name, amount ?? 0);
-    else if (key === 'within') policy.withinMs = parseWithin(amount);
+    else if (key === 'within') policy.within_ms = parseWithin(amount);
     else throw new Error(describeUnknownKey(name, [...COUNT_RULES, 'within']));
   }
   // An object such as `{"last": 0}` reads as "keep nothing", but a policy with only zeros keeps everything.
@@ -50,4 +52,25 @@ function parseWithin(amount: unknown): number {
 
 export function keepsEverything(policy: RetentionPolicy): boolean {
   return Object.values(policy).every((value) => value === 0);
+}
+
+/** Returns the policy that keeps every snapshot that either policy keeps. */
+export function combinePolicies(a: RetentionPolicy, b: RetentionPolicy): RetentionPolicy {
+  if (keepsEverything(a) || keepsEverything(b)) return KEEP_ALL;
+  const combined = { ...a, within_ms: Math.max(a.within_ms, b.within_ms) };
+  for (const rule of COUNT_RULES) combined[rule] = Math.max(a[rule], b[rule]);
+  return combined;
+}
+
+/** Whether `policy` can delete a snapshot that `other` keeps. */
+export function keepsLess(policy: RetentionPolicy, other: RetentionPolicy): boolean {
+  return !isDeepStrictEqual(combinePolicies(policy, other), policy);
+}
+
+/** Returns a text such as `last 3, daily 7`. */
+export function describePolicy(policy: RetentionPolicy): string {
+  if (keepsEverything(policy)) return 'everything';
+  const rules = COUNT_RULES.filter((rule) => policy[rule] > 0).map((rule) => `${rule} ${policy[rule]}`);
+  if (policy.within_ms > 0) rules.push(`within ${formatDuration(policy.within_ms)}`);
+  return rules.join(', ');
 }

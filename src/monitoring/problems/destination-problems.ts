@@ -13,7 +13,7 @@ import {
   toTime,
 } from '../../cluster/state/cluster-state.ts';
 import { isDrillRecord, timeOfFile } from '../../snapshot/name.ts';
-import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import { findRestores, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { acceptCommand, addOtherCauses, adviseForDamaged, adviseForMissing, whereToWrite } from './advice.ts';
 import { addRetry, withRetrySteps } from './fix.ts';
 import { listNames, MAX_LISTED_NAMES, type Problem, toProblem } from './problem.ts';
@@ -220,10 +220,14 @@ export function checkMassDeletions(state: ClusterState): readonly Problem[] {
   const texts = describeLosses(losses);
   const message = `mass deletion in Vault: ${texts.join(', ')}`;
   const accept = acceptCommand('mass-deletion', affected, state);
-  const advice = `to get the secrets back, run "vault-snapshotd recover ${path}". After that, or if the deletion was intended, run ${accept}. The last snapshot from before the deletion is kept until then`;
-  const fix = `${explainUnknownPaths(losses)}${advice}`;
+  const recover = `run "vault-snapshotd recover ${path}"`;
+  const restoredAt = findRestoreAfter(losses, state);
+  const steps = restoredAt
+    ? `if the restore at ${formatTime(restoredAt)} has brought the secrets back, run ${accept}. If not, first ${recover}`
+    : `to get the secrets back, ${recover}. After that, or if the deletion was intended, run ${accept}`;
+  const advice = `${explainUnknownPaths(losses)}${steps}. The last snapshot from before the deletion is kept until then`;
   return [
-    toProblem('mass_deletion', { code: 'suspicious', message, advice: fix, since }, { count: texts.length }),
+    toProblem('mass_deletion', { code: 'suspicious', message, advice, since }, { count: texts.length }),
   ];
 }
 
@@ -233,4 +237,13 @@ function explainUnknownPaths(losses: readonly Loss[]): string {
   const [oldest] = unnamed.map(({ name }) => name).sort();
   if (oldest === undefined) return '';
   return `the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine. To see its PATH, run "vault-snapshotd diff ${oldest} --keys -". Then, `;
+}
+
+/** Returns when `restore` last rolled the cluster back, if that was after all of these mass deletions. */
+function findRestoreAfter(losses: readonly Loss[], { destinations, at }: ClusterState): Date | undefined {
+  const [restore] = findRestores(
+    destinations.flatMap(({ snapshots }) => snapshots),
+    new Date(at),
+  );
+  return restore && losses.every(({ name }) => name < restore.name) ? new Date(restore.taken_at) : undefined;
 }

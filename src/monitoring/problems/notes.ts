@@ -1,27 +1,34 @@
 import { formatTime } from '../../base/units.ts';
-import { BREAK_WINDOW_MS, recentBreaks, showsClone } from '../../catalog/breaks.ts';
+import { BREAK_WINDOW_MS, describeSign, recentBreaks, showsClone } from '../../catalog/breaks.ts';
 import { lastSnapshot } from '../../cluster/due.ts';
-import { type ClusterState, latestDrill } from '../../cluster/state/cluster-state.ts';
+import { type ClusterState, type DestinationState, latestDrill } from '../../cluster/state/cluster-state.ts';
+import { describePolicy } from '../../configuration/keys/retention.ts';
 import { timeOfFile } from '../../snapshot/name.ts';
-import { acceptCommand } from './advice.ts';
 import { limitToCluster } from './fix.ts';
 
-/**
- * Returns a line for each destination that keeps more snapshots than the setting `retain` says, because the
- * cluster was recently bootstrapped or restored. The catalog records such an event as a *break* in the
- * cluster's history.
- */
-export function describeBreaks(state: ClusterState, now: Date): readonly string[] {
+/** Says why destinations keep more snapshots than the setting `retain` asks for. That is no problem. */
+export function describeExtraRetention(state: ClusterState, now: Date): readonly string[] {
   return state.destinations.flatMap((destination) => {
-    const breaks = destination.catalog?.breaks ?? [];
-    const latest = recentBreaks(breaks, now).at(-1);
-    if (!latest || showsClone(breaks)) return [];
-    const takenMs = timeOfFile(latest.name);
-    const cause = `the cluster was bootstrapped, restored or cloned before ${formatTime(new Date(takenMs))}`;
-    const effect = `Retention keeps the earlier snapshots until ${formatTime(new Date(takenMs + BREAK_WINDOW_MS))}`;
-    const command = limitToCluster(acceptCommand('clone', [destination], state), state);
-    return [`${destination.name}: ${cause}. ${effect}, or for a day after ${command}`];
+    const notes = [describeLowerRetain(destination, state), describeLatestBreak(destination, now)];
+    return notes.filter((note) => note !== undefined).map((note) => `${destination.name}: ${note}`);
   });
+}
+
+function describeLowerRetain({ catalog }: DestinationState, state: ClusterState): string | undefined {
+  if (!catalog?.retain || !catalog.lower_retain) return undefined;
+  const { retain, node, applies_at } = catalog.lower_retain;
+  const change = `"retain" on ${node} keeps ${describePolicy(retain)} instead of ${describePolicy(catalog.retain)}`;
+  const command = limitToCluster('"vault-snapshotd prune"', state);
+  return `${change}. That applies from ${formatTime(new Date(applies_at))}, or when you run ${command} there`;
+}
+
+function describeLatestBreak({ catalog }: DestinationState, now: Date): string | undefined {
+  const breaks = catalog?.breaks ?? [];
+  const latest = recentBreaks(breaks, now).at(-1);
+  if (!latest || showsClone(breaks)) return undefined;
+  const takenMs = timeOfFile(latest.name);
+  const sign = `${describeSign(latest)} before ${formatTime(new Date(takenMs))}`;
+  return `${sign}. Retention keeps the earlier snapshots until ${formatTime(new Date(takenMs + BREAK_WINDOW_MS))}`;
 }
 
 /**

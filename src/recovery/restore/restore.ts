@@ -8,7 +8,7 @@
 // 4. Save the cluster's current state in a "safety snapshot", which can undo the restore
 //    (safety-snapshot.ts), and make the remaining checks in the table below.
 // 5. Only then send the snapshot, and find out whether the cluster has applied it (replace.ts).
-// 6. Take a snapshot of the restored state.
+// 6. Take a snapshot of the restored state. Its manifest is the record that the restore has happened.
 //
 // The order of the checks depends on whether people have to type unseal keys. Gathering those people can take
 // hours, so in that case, as many checks as possible come before the prompt. Each column below is one
@@ -33,7 +33,7 @@ import { poll, systemClock } from '../../base/time/clock.ts';
 import { DAY_MS, MINUTE_MS } from '../../base/units.ts';
 import { ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
 import { verifyArchive } from '../../snapshot/archive/archive.ts';
-import type { Manifest } from '../../snapshot/manifest.ts';
+import type { Manifest, ManualSnapshot } from '../../snapshot/manifest.ts';
 import { connectLeader } from '../../vault/leader.ts';
 import { readSnapshot } from '../../vault/snapshot.ts';
 import { writeAuditLog } from '../host-log.ts';
@@ -45,7 +45,7 @@ import type { Snapshot } from '../select/choose.ts';
 import { type AddTypedKeys, type Unlock, withSnapshotBeforeKeys } from '../typed-keys.ts';
 import { checkGuards, type Guard, requirePermissions } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';
-import { saveCurrentState } from './safety-snapshot.ts';
+import { keepForAWeek, saveCurrentState } from './safety-snapshot.ts';
 import { findCloneEvidence, inspectTarget, type RestoreTarget, requireSameCluster } from './target.ts';
 
 /** The flags of `restore`. */
@@ -69,10 +69,11 @@ export interface RestoreOperator {
 /** Takes the regular snapshots before and after a restore, either through a daemon or in this process. */
 export interface SnapshotTaker {
   /** Asks a daemon on this host for a snapshot. Returns its name, or undefined if no daemon has taken one. */
-  askDaemon(clusterId: string, query: Readonly<Record<string, string>>): Promise<string | undefined>;
+  askDaemon(clusterId: string, request: ManualSnapshot): Promise<string | undefined>;
   /** Takes a snapshot with this configuration, as `vault-snapshotd snapshot` does without a daemon. */
   takeSnapshot(
     configuration: Recovery['loaded'],
+    request: ManualSnapshot,
   ): Promise<{ readonly isStored: boolean; readonly problems: readonly Note[] }>;
 }
 
@@ -297,7 +298,8 @@ async function saveSafetySnapshot(job: RestoreJob): Promise<Manifest | undefined
       source: snapshot,
       target,
       reason: 'before a restore',
-      askDaemon: (query) => snapshotTaker.askDaemon(target.cluster.cluster_id, query),
+      sources: [snapshot.name],
+      askDaemon: (request) => snapshotTaker.askDaemon(target.cluster.cluster_id, request),
     });
     return manifest;
   } catch (thrown) {
@@ -374,17 +376,19 @@ async function confirmNotClone({ recovery, snapshot, target }: RestoreJob): Prom
 const SNAPSHOT_RETRIES = { clock: systemClock, everyMs: 3_000, timeoutMs: MINUTE_MS };
 
 /**
- * Takes a regular snapshot of the restored cluster, and returns any problems. Without this new snapshot, the
- * latest snapshot would still have the unwanted state that the restore has just replaced.
+ * Takes a snapshot of the restored cluster, and returns any problems. Its manifest records the restore, so
+ * that the daemon does not mistake the rollback for a mass deletion or a clone. Without it, the latest snapshot
+ * would also still have the unwanted state that the restore has just replaced.
  */
 async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> {
-  const { recovery, target, snapshotTaker } = job;
+  const { recovery, snapshot, target, snapshotTaker } = job;
   if (recovery.destinations.length === 0) return [];
 
+  const request = { reason: 'after a restore', keep: keepForAWeek([snapshot.name]) } as const;
   let problems: readonly Note[] = [];
   const trySnapshot = async () => {
-    if (await snapshotTaker.askDaemon(target.cluster.cluster_id, {})) return 'stored';
-    const result = await snapshotTaker.takeSnapshot(await configureForRestoredCluster(job));
+    if (await snapshotTaker.askDaemon(target.cluster.cluster_id, request)) return 'stored';
+    const result = await snapshotTaker.takeSnapshot(await configureForRestoredCluster(job), request);
     problems = result.problems;
     return result.isStored ? 'stored' : undefined;
   };
@@ -393,7 +397,8 @@ async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> 
   const outcome = await ignoreCodes(poll(trySnapshot, SNAPSHOT_RETRIES, recovery.signal), 'stopped');
   if (outcome === 'stored') return problems;
 
-  const fix = 'run "vault-snapshotd snapshot" on the leader';
+  const fix =
+    'run "vault-snapshotd snapshot" on the leader. The daemon does not know about this restore, so it might report the rollback as a mass deletion';
   return [{ message: 'restored, but no snapshot has the restored state yet', fix }, ...problems];
 }
 

@@ -10,7 +10,9 @@ import { MINUTE_MS, WEEK_MS } from '../../base/units.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { recipientsOf } from '../../snapshot/encryption.ts';
 import {
+  type KeepRequest,
   type Manifest,
+  type ManualSnapshot,
   type MountedEngine,
   makeManifest,
   NO_CANARY_NOTE,
@@ -41,14 +43,13 @@ export interface SafetySnapshotRequest {
   readonly target: Pick<RestoreTarget, 'server' | 'token' | 'cluster'>;
   /**
    * The `reason` for the new snapshot's manifest. Only use `before a restore` if the whole cluster is rolled
-   * back. A rollback can remove many secrets, so after a snapshot with that reason, the daemon skips its
-   * comparison with earlier snapshots, which detects mass deletions.
+   * back, because such a snapshot never counts as the latest one.
    */
   readonly reason: 'before a restore' | 'on request';
-  /** The names of other snapshots that retention has to keep for as long as the safety snapshot. */
-  readonly alsoKeep?: readonly string[];
+  /** The names of the snapshots that the data comes from. Retention keeps them as long as the new one. */
+  readonly sources: readonly string[];
   /** Asks a daemon on this host for a snapshot. Returns its name, or undefined if no daemon has taken one. */
-  askDaemon(query: Readonly<Record<string, string>>): Promise<string | undefined>;
+  askDaemon(request: ManualSnapshot): Promise<string | undefined>;
 }
 
 /** Saves the cluster's current state in a snapshot that retention keeps for a week. */
@@ -62,13 +63,18 @@ export async function saveCurrentState(
   return saved;
 }
 
+/** Asks retention to keep a new snapshot and these sources for a week. */
+export function keepForAWeek(sources: readonly string[]): KeepRequest {
+  return { ms: WEEK_MS, also: sources };
+}
+
 /**
  * Lets the daemon take the snapshot, so that the file is signed and belongs to the daemon's user. Returns
  * undefined if the daemon has taken no snapshot, or if its snapshot is unreadable or outdated.
  */
 async function saveWithDaemon(
   recovery: Recovery,
-  { source, target, reason, alsoKeep = [], askDaemon }: SafetySnapshotRequest,
+  { source, target, reason, sources, askDaemon }: SafetySnapshotRequest,
 ): Promise<SafetySnapshot | undefined> {
   const { server, signal } = target.server;
   const { appliedIndex = 0 } = await findLeader([server], systemClock, signal);
@@ -76,11 +82,7 @@ async function saveWithDaemon(
   // overwrite the snapshot that we are about to restore, so do not ask the daemon.
   if (source.destination?.staticName !== undefined) return undefined;
 
-  const name = await askDaemon({
-    ...(reason === 'before a restore' && { before_restore: 'yes' }),
-    keep_ms: String(WEEK_MS),
-    keep_also: alsoKeep.join(),
-  });
+  const name = await askDaemon({ reason, keep: keepForAWeek(sources) });
   if (!name) return undefined;
 
   try {
@@ -103,7 +105,7 @@ async function saveWithDaemon(
  */
 async function saveWithoutDaemon(
   { loaded, host, spools, destinations, print }: Recovery,
-  { source, target, reason, alsoKeep = [] }: SafetySnapshotRequest,
+  { source, target, reason, sources }: SafetySnapshotRequest,
 ): Promise<SafetySnapshot> {
   const { token, cluster } = target;
   const { server, signal } = target.server;
@@ -127,7 +129,7 @@ async function saveWithoutDaemon(
   const name = nameSnapshot(takenAt);
   const retries = retryFor(STORE_RETRY_MS, systemClock);
   // Retention must not delete the snapshot while the change might still have to be undone.
-  const keep = toKeepField(takenAt, { ms: WEEK_MS, also: alsoKeep });
+  const keep = toKeepField(takenAt, keepForAWeek(sources));
   const run = { reason, keep, taken_at: takenAt.toISOString(), node: host.hostname, notes: [NO_CANARY_NOTE] };
   const open = (readSignal: AbortSignal) =>
     readSnapshot(server.withSingleConnection(), { token, stallTimeoutMs }, readSignal);

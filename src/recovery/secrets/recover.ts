@@ -151,7 +151,7 @@ async function saveBeforeWrite(
     reason: 'on request',
     // Protect the source snapshots from retention. Otherwise, adding a snapshot could make retention delete
     // the last snapshot that contains the engine.
-    alsoKeep: sources.map(({ name }) => basename(name)),
+    sources: sources.map(({ name }) => basename(name)),
     // A destination with a static name stores every snapshot under the same name. There, a snapshot by the
     // daemon would overwrite the snapshot that contains the engine. So in that case, do not ask the daemon to
     // take the snapshot.

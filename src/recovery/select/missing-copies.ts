@@ -9,6 +9,7 @@ import { type Catalog, findHolds } from '../../catalog/catalog.ts';
 import { planRetention } from '../../catalog/retention.ts';
 import type { Destination } from '../../cluster/cluster.ts';
 import { tickAfter } from '../../cluster/due.ts';
+import { combinePolicies } from '../../configuration/keys/retention.ts';
 import { isInFuture, lacksManifest, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import type { MissingCopy } from '../../storage/snapshots/copy.ts';
 
@@ -109,8 +110,9 @@ function applyRetention(
     everyMs: intervalMs(rule, now),
     holds: findHolds(catalog, now),
   };
+  const policy = combinePolicies(catalog?.retain ?? retain, retain);
   const keptNames = new Set(
-    planRetention([...existing, ...copies], retain, context).keep.map(({ name }) => name),
+    planRetention([...existing, ...copies], policy, context).keep.map(({ name }) => name),
   );
 
   const isProtected = ({ manifest }: StoredSnapshot) => (manifest?.keep?.until ?? '') > now.toISOString();

@@ -9,7 +9,7 @@ import { describeBreak, findBreaks } from '../../catalog/breaks.ts';
 import { hasCode, SnapshotError } from '../../errors.ts';
 import type { ArchiveSummary } from '../../snapshot/archive/archive.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
-import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import { findRestores, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { isUsable, type ListedSnapshot } from './usable.ts';
 
 /** A snapshot whose archive was read and verified. */
@@ -99,11 +99,12 @@ export function findSignOfClone(
   const compared = listed.filter(
     (snapshot) => new Date(snapshot.taken_at) <= takenAt && !isTooOldToCompare(snapshot, takenAt),
   );
-  const latestBreak = findBreaks(compared, [], () => true, takenAt).at(-1);
+  const context = { now: takenAt, restores: findRestores(compared, takenAt), isNew: () => true };
+  const latestBreak = findBreaks(compared, [], context).at(-1);
   if (!latestBreak) return undefined;
   const fact = describeBreak(latestBreak);
   return new SnapshotError('refused', `${name}: might be from a clone of this cluster: ${fact}`, {
-    advice: `add --snapshot ${name} if the cluster was bootstrapped or restored in between. Otherwise, choose a snapshot from "vault-snapshotd list"`,
+    advice: `for the data from before that, add --snapshot ${latestBreak.previous.name}. If the cluster was bootstrapped or restored then, and you want its later data, add --snapshot ${name}`,
   });
 }
 

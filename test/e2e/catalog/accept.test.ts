@@ -28,7 +28,7 @@ describe('accept', () => {
 
     const accepted = JSON.stringify((await host.accept('missing')).rows);
 
-    await host.configure({ retain: 1 });
+    await host.lowerRetain(1);
     const latest = await host.takeSnapshot();
     expect(await host.topics()).toEqual(['mass_deletion']);
     expect(await directory.snapshots()).toEqual([beforeDeletion, latest]);

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { describe, expect } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
-import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
+import { ProgramHost, stopDaemon, topicsOf } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import type { Settings } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
@@ -26,7 +26,7 @@ async function startProduction(): Promise<VaultNode> {
   return vault;
 }
 
-/** Raises the server's raft term, as a few restarts would. A new clone then has a lower term. */
+/** Raises the server's raft term, as a few restarts would. */
 async function holdElections(vault: VaultNode): Promise<void> {
   for (let election = 0; election < 4; election++) {
     await vault.seal();
@@ -61,33 +61,37 @@ async function readSecret(vault: VaultNode): Promise<unknown> {
 
 describe.concurrent("a staging clone that stores its snapshots at production's destination", () => {
   /**
-   * Production takes three snapshots. Then a clone of the first one takes three, with a higher raft index.
+   * Production takes three snapshots with `retain: 3`. Then a clone of the first one takes three with
+   * `retain: 1`, and with a higher raft index.
    */
-  async function runClone(
-    nodeId: string,
-    extraSettings: Settings,
-    prepare?: (vault: VaultNode) => Promise<void>,
-  ) {
+  async function runClone(nodeId: string, extraSettings: Settings, hasLowerTerm = false) {
     const production = await startProduction();
-    await prepare?.(production);
+    if (hasLowerTerm) await holdElections(production);
     const directory = await SnapshotDirectory.create();
     const settings = { ...directory.settings(), retain: 3, ...extraSettings };
     const productionHost = await ProgramHost.create(production, settings, 'production');
     const productionSnapshots = await productionHost.takeSnapshots(3);
     const clone = await bootstrap(production, join(directory.path, productionSnapshots[0]!), { nodeId });
+    if (!hasLowerTerm) await holdElections(clone);
     await createEngine(clone);
     await clone.write(SECRET, { value: 'staging' });
-    const cloneHost = await ProgramHost.create(clone, settings, 'staging');
+    const cloneHost = await ProgramHost.create(clone, { ...settings, retain: 1 }, 'staging');
     const cloneSnapshots = await cloneHost.takeSnapshots(3);
     return { production, productionHost, productionSnapshots, cloneHost, cloneSnapshots, directory };
   }
 
-  for (const { setup, nodeId, settings } of [
+  for (const { setup, nodeId, settings, hasLowerTerm } of [
     { setup: 'other node IDs', nodeId: 'staging-0', settings: {} },
     { setup: 'the same node IDs and a canary', nodeId: 'vault-0', settings: { canary: CANARY } },
+    { setup: 'the same node IDs and a lower raft term', nodeId: 'vault-0', settings: {}, hasLowerTerm: true },
+    {
+      setup: 'the same node IDs, and an index and a term that have caught up',
+      nodeId: 'vault-0',
+      settings: {},
+    },
   ])
     itConcurrent(`causes an alert, pauses retention and misleads no recovery, with ${setup}`, async () => {
-      const fixture = await runClone(nodeId, settings);
+      const fixture = await runClone(nodeId, settings, hasLowerTerm);
       const { production, productionHost: host, productionSnapshots, cloneSnapshots, directory } = fixture;
 
       expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots]);
@@ -97,7 +101,7 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
       await production.request('DELETE', SECRET, undefined, production.rootToken);
       const keys = await writeKeys(production, host);
       const recovered = await host.run('recover', SECRET, '--yes', '--keys', keys);
-      expect(JSON.stringify(recovered)).toContain('clone');
+      expect(recovered.stderr.match(/might be from a clone/g)).toHaveLength(1);
       expect(recovered.code).not.toBe(0);
       expect(await readSecret(production)).toBeUndefined();
 
@@ -129,32 +133,17 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
       );
     });
 
-  itConcurrent("deletes none of production's snapshots if only its lower raft term reveals it", async () => {
-    const fixture = await runClone('vault-0', {}, holdElections);
-    const {
-      production,
-      productionHost: host,
-      productionSnapshots,
-      cloneHost,
-      cloneSnapshots,
-      directory,
-    } = fixture;
+  itConcurrent(
+    "is reported as soon as production's daemon starts, long before its next snapshot",
+    async () => {
+      const { productionHost: host } = await runClone('staging-0', {});
 
-    expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots]);
+      const daemon = host.startDaemon();
 
-    await production.request('DELETE', SECRET, undefined, production.rootToken);
-    const recovered = await host.run('recover', SECRET, '--yes', '--keys', await writeKeys(production, host));
-    expect(recovered.stderr.match(/might be from a clone/g)).toHaveLength(1);
-    expect(await readSecret(production)).toBeUndefined();
-
-    // One return of production could be the end of an abandoned migration, so the alert needs a second one.
-    await host.takeSnapshot();
-    expect(host.alerts).toEqual([]);
-    await cloneHost.takeSnapshot();
-    await host.takeSnapshot();
-    expect(host.alerts).toEqual(['clone']);
-    expect(await directory.snapshots()).toEqual(expect.arrayContaining([...productionSnapshots]));
-  });
+      await host.untilStatus('the clone', ({ problems }) => topicsOf(problems).includes('clone'));
+      await stopDaemon(daemon);
+    },
+  );
 
   itConcurrent('causes no alert about its own secrets engines after "accept clone"', async () => {
     const { production, productionHost: host } = await runClone('staging-0', {});
@@ -215,6 +204,49 @@ describe.concurrent('a cluster that was restored to a snapshot from an earlier r
 
     expect(host.alerts).toEqual([]);
     expect(await directory.snapshots()).toEqual(afterRestore);
+  });
+});
+
+describe.concurrent('a cluster with a canary', () => {
+  async function createFixture() {
+    const vault = await startProduction();
+    const directory = await SnapshotDirectory.create();
+    const host = await ProgramHost.create(vault, { ...directory.settings(), canary: CANARY });
+    return { vault, directory, host };
+  }
+
+  itConcurrent(
+    'names the last snapshot from before a manual restore when you recover a lost secret',
+    async () => {
+      const { vault, directory, host } = await createFixture();
+      const [, older] = await host.takeSnapshots(2);
+      await vault.write('app/newer', { value: 'lost' });
+      const beforeRestore = await host.takeSnapshot();
+      await vault.write(SECRET, { value: 'changed' });
+      await vault.cli(['operator', 'raft', 'snapshot', 'restore', join(directory.path, older!)]);
+      await until('the restore to end', async () => Object(await readSecret(vault)).value === 'production');
+      await host.takeSnapshots(2);
+      const recover = ['recover', 'app/newer', '--yes', '--keys', await writeKeys(vault, host)];
+
+      const refused = await host.run(...recover);
+      const recovered = await host.run(...recover, '--snapshot', beforeRestore);
+
+      expect(JSON.stringify(refused)).toContain(
+        `for the data from before that, add --snapshot ${beforeRestore}`,
+      );
+      expect(recovered).toMatchObject({ code: 0, rows: [{ path: 'app/newer', result: 'recovered' }] });
+    },
+  );
+
+  itConcurrent('logs what it has seen if someone deletes the sequence numbers', async () => {
+    const { vault, host } = await createFixture();
+    await host.takeSnapshot();
+    await vault.request('DELETE', `${CANARY}-sequence`, undefined, vault.rootToken);
+
+    const { stderr } = await host.run('--once');
+
+    expect(stderr).toContain('the sequence numbers next to the canary disappeared');
+    expect(stderr).not.toMatch(/bootstrapped|cloned/);
   });
 });
 

@@ -188,7 +188,7 @@ describe('a move to another bucket', () => {
     await host.takeSnapshot();
 
     expect(await host.problems()).toEqual([]);
-    await host.configure({ retain: 1 });
+    await host.lowerRetain(1);
     const latest = await host.takeSnapshot();
     expect(await target.snapshots()).toEqual([latest]);
   });

@@ -83,6 +83,12 @@ export class ProgramHost {
     await writeFile(this.config, JSON.stringify(this.#settings), { mode: 0o600 });
   }
 
+  /** Sets a `retain` that keeps less, and confirms it with `prune`, so that it applies right away. */
+  async lowerRetain(retain: number): Promise<void> {
+    await this.configure({ retain });
+    expect(await this.run('prune', '--yes')).toMatchObject({ code: 0, problems: [] });
+  }
+
   /** Runs a command without a terminal. */
   async run(...args: readonly string[]): Promise<CommandOutput> {
     const { code, stdout, stderr } = await runInProcess(

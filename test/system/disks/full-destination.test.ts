@@ -32,8 +32,7 @@ describe('a destination without space for the next catalog', () => {
     const latest = await host.takeSnapshot();
     await fillDisk(directory.path, 0);
 
-    await host.configure({ retain: 1 });
-    expect(await host.run('prune')).toMatchObject({ code: 0, problems: [] });
+    await host.lowerRetain(1);
 
     expect(await directory.snapshots()).toEqual([kept, beforeDeletion, latest]);
     await host.loseState();

@@ -4,8 +4,8 @@
 
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import { findBreaks, type HistoryBreak, selectSameHistory } from '../../../src/catalog/breaks.ts';
-import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
+import { findBreaks, type HistoryBreak, selectSameHistory, showsClone } from '../../../src/catalog/breaks.ts';
+import { findRestores, type StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
 import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
 
 const START_MS = Date.UTC(2026, 2, 1);
@@ -20,14 +20,15 @@ interface SnapshotSpec {
   readonly term?: number;
   /** The raft nodes, with one letter for each node. */
   readonly nodes?: string;
+  /** The addresses of the raft nodes, with one letter for each. */
+  readonly addresses?: string;
   /** The sequence number, which the daemon keeps in Vault and increases with each snapshot. */
   readonly number?: number;
   /** Whether Vault had no sequence numbers before this snapshot. */
   readonly isFirst?: true;
   /** When the destination received the snapshot. The default is `hour`. */
   readonly storedHour?: number;
-  /** Whether it's the safety snapshot that "restore" takes first. */
-  readonly isSafety?: true;
+  readonly reason?: 'before a restore' | 'after a restore';
 }
 
 function toSnapshot({
@@ -35,6 +36,7 @@ function toSnapshot({
   index,
   term = 3,
   nodes = 'a',
+  addresses = nodes,
   number,
   storedHour = hour,
   ...flags
@@ -42,10 +44,11 @@ function toSnapshot({
   const timeOf = (hours: number) => new Date(START_MS + hours * HOUR_MS);
   const manifest = {
     ...EXAMPLE_SUMMARY,
-    reason: flags.isSafety ? 'before a restore' : 'schedule',
+    reason: flags.reason ?? 'schedule',
     raft_index: index,
     raft_term: term,
     raft_nodes: Array.from(nodes),
+    raft_addresses: Array.from(addresses),
     sequence: number ? { numbers: { bucket: number }, is_first: flags.isFirst ?? false } : null,
   } as const;
   return {
@@ -60,20 +63,23 @@ function toSnapshot({
 
 /**
  * Adds the snapshots one by one, and updates the breaks after each, as the daemon does. `restoreHours` has
- * the times at which restores have ended.
+ * the times of the restores that are recorded at another destination.
  */
 function replayHistory(history: readonly SnapshotSpec[], restoreHours: readonly number[] = []) {
   let breaks: readonly HistoryBreak[] = [];
   let latestFirst: readonly StoredSnapshot[] = [];
   for (const snapshot of history.map(toSnapshot)) {
     latestFirst = [snapshot, ...latestFirst].sort((a, b) => (a.name < b.name ? 1 : -1));
-    const restoredAt = restoreHours
-      .map((hour) => new Date(START_MS + hour * HOUR_MS).toISOString())
-      .findLast((time) => time < snapshot.taken_at);
+    const now = new Date(snapshot.stored_at);
+    const restores = findRestores([...latestFirst, ...restoreHours.map(restoreAt)], now);
     const isNew = (name: string) => name === snapshot.name;
-    breaks = findBreaks(latestFirst, breaks, isNew, new Date(snapshot.stored_at), restoredAt);
+    breaks = findBreaks(latestFirst, breaks, { now, restores, isNew });
   }
   return { breaks, latestFirst };
+}
+
+function restoreAt(hour: number): StoredSnapshot {
+  return toSnapshot({ hour, index: 0, reason: 'after a restore' });
 }
 
 /** Returns one snapshot per hour, from `[raft index, nodes, sequence number]`. */
@@ -95,17 +101,17 @@ describe('the breaks in a history', () => {
     [
       'all nodes are replaced, and then return',
       hourly([10, 'a'], [20, 'b'], [30, 'a']),
-      ['other nodes', 'other nodes'],
+      ['other nodes', 'clone'],
     ],
     [
       'all nodes are replaced after a bootstrap, and then return',
       hourly([20, 'a'], [11, 'a'], [30, 'b'], [40, 'a']),
-      ['rolled back', 'other nodes', 'other nodes'],
+      ['rolled back', 'other nodes', 'clone'],
     ],
     [
       'all nodes are replaced twice, and the second ones return',
       hourly([10, 'a'], [20, 'b'], [30, 'c'], [40, 'b']),
-      ['other nodes', 'other nodes', 'other nodes'],
+      ['other nodes', 'other nodes', 'clone'],
     ],
     [
       'it is bootstrapped onto new nodes, and then from one of their snapshots',
@@ -113,9 +119,43 @@ describe('the breaks in a history', () => {
       ['rolled back', 'rolled back'],
     ],
     [
-      'all nodes are replaced and return, and then it is bootstrapped',
-      hourly([10, 'a'], [20, 'b'], [30, 'a'], [40, 'a'], [31, 'a']),
+      'all nodes are replaced twice, and then it is bootstrapped',
+      hourly([10, 'a'], [20, 'b'], [30, 'c'], [40, 'c'], [31, 'c']),
       ['other nodes', 'other nodes', 'rolled back'],
+    ],
+    [
+      'a clone has the same node IDs at other addresses',
+      [
+        { hour: 0, index: 10, addresses: 'p' },
+        { hour: 1, index: 50, addresses: 's' },
+        { hour: 2, index: 51, addresses: 'p' },
+      ],
+      ['other nodes', 'clone'],
+    ],
+    [
+      'an earlier manifest has no addresses',
+      [
+        { hour: 0, index: 10, addresses: '' },
+        { hour: 1, index: 20 },
+      ],
+      [],
+    ],
+    [
+      'staging is rebuilt every night, and gets an earlier address again',
+      [...'pqp'].flatMap((addresses, day) => [
+        { hour: 24 * day, index: 100 * day + 10, addresses },
+        { hour: 24 * day + 23, index: 100 * day + 20, addresses },
+      ]),
+      ['other nodes', 'other nodes'],
+    ],
+    [
+      'a clone has other nodes, and both take one snapshot a day',
+      [
+        { hour: 0, index: 10 },
+        { hour: 7, index: 11, nodes: 'x' },
+        { hour: 24, index: 12 },
+      ],
+      ['other nodes', 'clone'],
     ],
     [
       'there are two clones',
@@ -137,7 +177,7 @@ describe('the breaks in a history', () => {
     [
       'a clone has other nodes, and the raft index only grows',
       hourly([10, 'a'], [11, 'x'], [12, 'a'], [13, 'x']),
-      ['other nodes', 'other nodes', 'clone'],
+      ['other nodes', 'clone', 'clone'],
     ],
     [
       'a clone has a lower raft index',
@@ -153,13 +193,18 @@ describe('the breaks in a history', () => {
     ['it is bootstrapped from its latest snapshot', hourlyTerms([10, 9], [11, 4], [12, 5]), ['lower term']],
     [
       'it is bootstrapped twice, with an election in between',
-      hourlyTerms([10, 5], [11, 4], [12, 5], [13, 4]),
+      hourlyTerms([10, 9], [11, 4], [12, 5], [13, 4]),
       ['lower term', 'lower term'],
+    ],
+    [
+      'it is bootstrapped twice, and reaches its former term in between',
+      hourlyTerms([10, 5], [11, 4], [12, 5], [13, 4]),
+      ['lower term', 'clone'],
     ],
     [
       'it is migrated, and the old cluster is started again',
       hourlyTerms([10, 9], [50, 4], [11, 9]),
-      ['lower term', 'rolled back'],
+      ['lower term', 'clone'],
     ],
     [
       'it is bootstrapped onto new nodes, and the old nodes return',
@@ -168,12 +213,12 @@ describe('the breaks in a history', () => {
         { hour: 1, index: 11, term: 4, nodes: 'b' },
         { hour: 2, index: 12, term: 10, nodes: 'a' },
       ],
-      ['other nodes', 'other nodes'],
+      ['lower term', 'clone'],
     ],
     [
       'a clone has a lower raft term and a higher raft index',
       hourlyTerms([10, 9], [50, 4], [11, 9], [51, 4], [12, 9]),
-      ['lower term', 'rolled back', 'lower term', 'clone'],
+      ['lower term', 'clone', 'clone', 'clone'],
     ],
     [
       'a destination only sees a refresh after a day without snapshots, and a bootstrap follows',
@@ -189,9 +234,9 @@ describe('the breaks in a history', () => {
       'a clone has the same nodes, and takes snapshots much more often than the original',
       [
         { hour: 0, index: 10, number: 5 },
-        { hour: 13, index: 11, number: 5 },
-        { hour: 23, index: 40, number: 15 },
-        { hour: 24, index: 20, number: 6 },
+        { hour: 1, index: 11, number: 5 },
+        { hour: 11, index: 40, number: 15 },
+        { hour: 12, index: 20, number: 6 },
       ],
       ['rolled back', 'clone'],
     ],
@@ -217,11 +262,20 @@ describe('the breaks in a history', () => {
       '"restore" rolls back the sequence numbers',
       [
         { hour: 0, index: 10, number: 9 },
-        { hour: 0.5, index: 11, isSafety: true },
+        { hour: 0.5, index: 11, reason: 'before a restore' },
         { hour: 0.6, index: 12, number: 10 },
-        { hour: 0.7, index: 13, number: 3 },
+        { hour: 0.7, index: 13, number: 3, reason: 'after a restore' },
+        { hour: 1, index: 14, number: 4 },
       ],
       [],
+    ],
+    [
+      'the sequence numbers go back after a safety snapshot, but no restore is recorded',
+      [
+        { hour: 0.5, index: 11, number: 9, reason: 'before a restore' },
+        { hour: 0.6, index: 12, number: 3 },
+      ],
+      ['rolled back'],
     ],
     [
       'two hosts take snapshots at the same time',
@@ -249,23 +303,27 @@ describe('the breaks in a history', () => {
   });
 });
 
-it('does not count a break twice if its snapshot has not been copied to a new bucket yet', () => {
-  const returned = replayHistory(hourly([10, 'a'], [20, 'b'], [30, 'a']));
-  const next = toSnapshot({ hour: 2.1, index: 31 });
-  const copied = [next, ...returned.latestFirst.slice(1)];
-  const breaks = findBreaks(copied, returned.breaks, (name) => name === next.name, new Date(next.stored_at));
-  expect(breaks).toEqual(returned.breaks);
+it('sees no clone if a break shows again because its snapshot has not been copied to a new bucket yet', () => {
+  const bootstrapped = replayHistory(hourly([20, 'a'], [11, 'a']));
+  const next = toSnapshot({ hour: 1.1, index: 12 });
+  const copied = [next, ...bootstrapped.latestFirst.slice(1)];
+  const context = {
+    now: new Date(next.stored_at),
+    restores: [],
+    isNew: (name: string) => name === next.name,
+  };
+  expect(showsClone(findBreaks(copied, bootstrapped.breaks, context))).toBe(false);
 });
 
-it('finds no break after two restores whose safety snapshots are at another destination', () => {
+it('finds no break after two restores that are recorded at another destination', () => {
   const history = hourly([10, 'a', 9], [20, 'a', 3], [30, 'a', 4], [40, 'a', 4]);
   expect(replayHistory(history, [0.5, 2.5]).breaks).toEqual([]);
 });
 
 it('finds a break from before a restore, even if the catalog is only updated after it', () => {
-  const latestFirst = hourly([10, 'a', 7], [20, 'x', 7]).map(toSnapshot).reverse();
+  const latestFirst = hourly([10, 'a', 7], [20, 'a', 7]).map(toSnapshot).reverse();
   const restored = new Date(START_MS + 2 * HOUR_MS);
-  const breaks = findBreaks(latestFirst, [], () => true, restored, restored.toISOString());
+  const breaks = findBreaks(latestFirst, [], { now: restored, restores: [restoreAt(2)], isNew: () => true });
   expect(breaks).toMatchObject([{ sign: 'rolled back' }]);
 });
 

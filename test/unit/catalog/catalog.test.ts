@@ -12,7 +12,7 @@ import type { Destination } from '../../../src/cluster/cluster.ts';
 import { planPrune, runRetention } from '../../../src/cluster/jobs/retention-job.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import { SnapshotError } from '../../../src/errors.ts';
-import { describeBreaks } from '../../../src/monitoring/problems/notes.ts';
+import { describeExtraRetention } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems } from '../../../src/monitoring/problems/problems.ts';
 import { renderManifest } from '../../../src/snapshot/manifest.ts';
 import { catalogName, drillRecordName, revisionOf } from '../../../src/snapshot/name.ts';
@@ -125,7 +125,7 @@ async function prune({ cluster, state }: ClusterFixture): Promise<Catalog | unde
     cluster,
     cluster.destinations[0]!,
     state,
-    { reportCatalog, reportDropped: () => undefined },
+    { reporter: { reportCatalog, reportDropped: () => undefined } },
     NEVER_ABORTED,
   );
   return stored;
@@ -540,13 +540,7 @@ describe.each([
     expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00', '16:00']);
     expect(topicsOf(newNode)).toEqual(['unreadable']);
     await expect(
-      runRetention(
-        newNode.cluster,
-        newNode.cluster.destinations[0]!,
-        newNode.state,
-        undefined,
-        NEVER_ABORTED,
-      ),
+      runRetention(newNode.cluster, newNode.cluster.destinations[0]!, newNode.state, {}, NEVER_ABORTED),
     ).rejects.toThrow(/catalog/);
   });
 
@@ -868,6 +862,28 @@ it('stores a valid manifest for a server with an unusual version', async () => {
   expect([leader, standby].map(topicsOf)).toEqual([[], []]);
 });
 
+describe('a "retain" that keeps less', () => {
+  const hourly = (count: number) => ({ retain: { ...KEEP_ALL, hourly: count } });
+
+  it('still keeps what only the new rule keeps', async () => {
+    const { aws, leader } = await createCluster(keepLast(2));
+    await runDaemons([leader], 1.5 * HOUR_MS);
+    Object.assign(leader.cluster.destinations[0]!, hourly(4));
+    await runDaemons([leader], 4 * HOUR_MS);
+    expect(timesOfDayIn(aws)).toEqual(['14:00', '15:00', '16:00', '17:00']);
+  });
+
+  it('deletes all that it no longer keeps in one run, once an operator has confirmed it', async () => {
+    const { aws, leader } = await createCluster();
+    await runDaemons([leader], 15.5 * HOUR_MS);
+    const destination = { ...leader.cluster.destinations[0]!, ...keepLast(1) };
+    await runRetention(leader.cluster, destination, leader.state, {}, NEVER_ABORTED);
+    expect(snapshotNamesIn(aws)).toHaveLength(16);
+    await runRetention(leader.cluster, destination, leader.state, { isRetainConfirmed: true }, NEVER_ABORTED);
+    expect(snapshotNamesIn(aws)).toHaveLength(1);
+  });
+});
+
 describe('a clone', () => {
   const CLONE = {
     node: 'clone',
@@ -894,9 +910,10 @@ describe('a clone', () => {
       leader.cluster,
       leader.cluster.destinations[0]!,
       leader.state,
+      {},
       NEVER_ABORTED,
     );
-    const reasons = ['from before a bootstrap or clone'];
+    const reasons = ['from before a break in the history'];
     expect(plan.keep.slice(-2)).toEqual(original.toReversed().map((name) => ({ name, reasons })));
 
     await runDaemons([leader], HOUR_MS);
@@ -944,8 +961,8 @@ describe('a clone', () => {
       addSnapshot(aws, new Date(+clock.now() - hours * HOUR_MS), { raft_index: 1_000_000 });
     await runDaemons([leader], 47.5 * HOUR_MS);
     expect([snapshotNamesIn(aws).length, topicsOf(leader)]).toEqual([6, []]);
-    expect(describeBreaks(leader.state, clock.now())).toEqual([
-      'aws: the cluster was bootstrapped, restored or cloned before 2026-03-01 12:00:00Z. Retention keeps the earlier snapshots until 2026-03-03 12:00:00Z, or for a day after "vault-snapshotd accept clone --cluster prod"',
+    expect(describeExtraRetention(leader.state, clock.now())).toEqual([
+      'aws: the raft index or the sequence number went back before 2026-03-01 12:00:00Z. Retention keeps the earlier snapshots until 2026-03-03 12:00:00Z',
     ]);
     await runDaemons([leader], 8 * HOUR_MS);
     expect([snapshotNamesIn(aws).length, topicsOf(leader)]).toEqual([3, []]);

@@ -58,7 +58,7 @@ describe('a retention plan', () => {
     };
     const snapshots = [0, 3, 4, 8, 12].map(hoursAgo);
     const context = { everyMs: 4 * HOUR_MS, breaks: [exampleBreak(hoursAgo(3).name)] };
-    expect(removedNames(snapshots, { withinMs: 6 * HOUR_MS }, context)).toEqual([hoursAgo(12).name]);
+    expect(removedNames(snapshots, { within_ms: 6 * HOUR_MS }, context)).toEqual([hoursAgo(12).name]);
   });
 
   it('does not let a snapshot without a manifest displace a verified one that was written again', () => {
@@ -166,7 +166,7 @@ describe('a retention plan', () => {
     {
       what: 'snapshots up to the maximum age',
       times: ['2027-05-02T00:00:00Z', '2027-05-01T23:59:59.999Z', '2027-05-17T00:00:00Z'],
-      policy: { withinMs: 30 * DAY_MS },
+      policy: { within_ms: 30 * DAY_MS },
       expected: ['2027-05-17T00:00:00Z', '2027-05-02T00:00:00Z'],
     },
   ])('keeps $what', ({ times, policy, expected }) => {
@@ -178,7 +178,7 @@ describe('a retention plan', () => {
     const snapshots = ['2026-01-03', '2026-01-02', '2025-12-31', '2025-12-30'].map((time) =>
       snapshotAt(time),
     );
-    const policy = { last: 1, daily: 2, yearly: 2, withinMs: 2 * DAY_MS };
+    const policy = { last: 1, daily: 2, yearly: 2, within_ms: 2 * DAY_MS };
     expect(plan(snapshots, policy, { now: new Date('2026-01-03T13:00:00Z') })).toEqual({
       keep: [
         {
@@ -340,7 +340,7 @@ describe('after a clock change or a long pause', () => {
   ])('ignores the pause when it deletes old snapshots: $what', (testCase) => {
     const { days, deletedCount, now = daysLater(days.at(-1) ?? 0) } = testCase;
     const snapshots = [...HISTORY, ...days.map(snapshotOnDay)];
-    const deleted = removedNames(snapshots, { withinMs: 30 * DAY_MS }, { now, everyMs: DAY_MS });
+    const deleted = removedNames(snapshots, { within_ms: 30 * DAY_MS }, { now, everyMs: DAY_MS });
     expect(deleted).toHaveLength(deletedCount);
   });
 
@@ -351,7 +351,7 @@ describe('after a clock change or a long pause', () => {
     );
     const context = { now: daysLater(91 * pauses), everyMs: HOUR_MS };
     const snapshots = [...weeks, snapshotOnDay(91 * pauses)];
-    expect(removedNames(snapshots, { withinMs: 30 * DAY_MS }, context)).toEqual([]);
+    expect(removedNames(snapshots, { within_ms: 30 * DAY_MS }, context)).toEqual([]);
   });
 
   it.each([
@@ -364,7 +364,7 @@ describe('after a clock change or a long pause', () => {
       manifest: { ...EXAMPLE_SUMMARY, reason: 'on request' as const },
     }));
     const context = { now: daysLater(days.at(-1)!), everyMs: HOUR_MS };
-    expect(keptNames(manual, { withinMs: 30 * DAY_MS }, context)).toHaveLength(expected);
+    expect(keptNames(manual, { within_ms: 30 * DAY_MS }, context)).toHaveLength(expected);
   });
 
   it('does not count the time before the first snapshot of this cluster as a pause', () => {
@@ -372,7 +372,7 @@ describe('after a clock change or a long pause', () => {
     const withoutManifest = HISTORY.map(({ name }) => unverified(name));
     const context = { now: daysLater(365), everyMs: DAY_MS };
     expect(
-      removedNames([former, ...withoutManifest, snapshotOnDay(365)], { withinMs: 30 * DAY_MS }, context),
+      removedNames([former, ...withoutManifest, snapshotOnDay(365)], { within_ms: 30 * DAY_MS }, context),
     ).toEqual([]);
   });
 });
@@ -485,7 +485,7 @@ describe('retention with a random history and policy', () => {
       monthly: randomCount(),
       yearly: randomCount(),
     };
-    return { snapshots, policy: { ...counts, withinMs: randomCount() * 40 * HOUR_MS } };
+    return { snapshots, policy: { ...counts, within_ms: randomCount() * 40 * HOUR_MS } };
   }
 
   it.each(
@@ -527,7 +527,7 @@ describe('retention with a random history and policy', () => {
         new Set(times.map((time) => time.slice(0, length))).size;
       expect(periodsIn(keptTimes)).toBeGreaterThanOrEqual(Math.min(policy[rule], periodsIn(allTimes)));
     }
-    const isYoung = (time: string) => NOW.getTime() - Date.parse(time) <= policy.withinMs;
-    if (policy.withinMs > 0) expect(keptTimes.filter(isYoung)).toEqual(allTimes.filter(isYoung));
+    const isYoung = (time: string) => NOW.getTime() - Date.parse(time) <= policy.within_ms;
+    if (policy.within_ms > 0) expect(keptTimes.filter(isYoung)).toEqual(allTimes.filter(isYoung));
   });
 });

@@ -25,7 +25,7 @@ local_storage:
     const { destinations } = await loadValid({ 'snapshot.yaml': text });
     const cron = { kind: 'cron', expression: '0 3 * * *', timezone: 'Europe/Berlin' };
     expect(destinations).toMatchObject([
-      { name: 'local', schedule: cron, retain: { daily: 14, withinMs: 172_800_000 } },
+      { name: 'local', schedule: cron, retain: { daily: 14, within_ms: 172_800_000 } },
       { name: 'second', schedule: { kind: 'interval', everyMs: 604_800_000 }, retain: { last: 4, daily: 0 } },
     ]);
   });

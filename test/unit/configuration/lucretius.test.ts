@@ -95,7 +95,7 @@ describe('a configuration from the Lucretius agent', () => {
     [{}, 0],
   ])('keeps everything with %j', async (retain, last) => {
     const { destinations } = await loadFile({ ...LOCAL, ...retain });
-    expect(destinations[0]?.retain).toMatchObject({ last, withinMs: 0 });
+    expect(destinations[0]?.retain).toMatchObject({ last, within_ms: 0 });
   });
 
   it.each([

@@ -138,7 +138,7 @@ describe('restore with a single server', () => {
     const signature = expect.anything();
     expect(taken).toMatchObject([
       { reason: 'before a restore', signature },
-      { reason: 'on request', signature },
+      { reason: 'after a restore', signature },
     ]);
     const safety = String(taken[0].name);
     expect(output.rows.at(-1)?.to_do).toContain(safety);
@@ -227,7 +227,7 @@ describe('restore with a single server', () => {
     expect(await secretOf(node)).toBe('before');
     const listed = (await fixture.call(['list', '--json', '--config', fixture.config])).rows;
     // The latest snapshot has the restored state.
-    expect(listed.slice(0, 2).map(({ reason }) => reason)).toEqual([undefined, 'before a restore']);
+    expect(listed.slice(0, 2).map(({ reason }) => reason)).toEqual(['after a restore', 'before a restore']);
     const { rows } = await fixture.call(['prune', '--dry-run', '--json', '--config', fixture.config]);
     expect(JSON.stringify(rows)).toContain('protected until');
     const newKeys = node.keys;

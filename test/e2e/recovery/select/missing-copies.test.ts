@@ -135,7 +135,7 @@ describe('a copy plan', () => {
 
   it('copies the whole history that retention keeps, even long after the last snapshot', () => {
     const offered = hours(0, 90).map((hour) => snapshot(hour));
-    const to = { retain: { ...KEEP_ALL, withinMs: 2 * DAY_MS } };
+    const to = { retain: { ...KEEP_ALL, within_ms: 2 * DAY_MS } };
     expect([90, 900].map((nowHour) => planCopies({ to, offered, nowHour }).length)).toEqual([49, 48]);
   });
 });

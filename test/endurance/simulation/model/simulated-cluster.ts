@@ -170,9 +170,9 @@ export class SimulatedCluster {
       .map(({ settings }) => settings);
   }
 
-  /** The longest snapshot interval during the last `withinMs`. */
-  intervalMs(withinMs = 0): number {
-    return Math.max(...this.settingsWithin(withinMs).map(({ everyHours }) => everyHours)) * HOUR_MS;
+  /** The longest snapshot interval during the last `within_ms`. */
+  intervalMs(within_ms = 0): number {
+    return Math.max(...this.settingsWithin(within_ms).map(({ everyHours }) => everyHours)) * HOUR_MS;
   }
 
   /** Starts a fault that lasts for `ms`. */
@@ -283,13 +283,13 @@ export function keptBy(
 /** Applies `retain.within`. A gap between two snapshots counts as one interval at most. */
 function selectWithin(
   latestFirst: readonly StoredSnapshot[],
-  withinMs: number,
+  within_ms: number,
   everyMs: number,
   nowMs: number,
 ): readonly StoredSnapshot[] {
   let ageMs = 0;
   return latestFirst.filter(({ takenMs }, index) => {
     ageMs += Math.min(everyMs, (latestFirst[index - 1]?.takenMs ?? nowMs) - takenMs);
-    return ageMs <= withinMs;
+    return ageMs <= within_ms;
   });
 }

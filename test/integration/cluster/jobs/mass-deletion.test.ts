@@ -203,18 +203,33 @@ describe('the last snapshot before a mass deletion', () => {
     expect(lossesIn(fixture)).toEqual([]);
   });
 
-  it('is not looked for when a restore requests its snapshot', async () => {
+  it.each([
+    { what: 'is not looked for across a restore', restored: 30, isRecorded: true, losses: [] },
+    {
+      what: 'is found after a safety snapshot alone',
+      restored: 30,
+      isRecorded: false,
+      losses: ['13:00 100 > 30'],
+    },
+    {
+      what: 'is found between a restore and its record',
+      restored: 3,
+      isRecorded: true,
+      losses: ['12:00 30 > 3'],
+    },
+  ])('$what', async ({ restored, isRecorded, losses }) => {
     const { aws, fixture } = await createHourlyCluster();
-    await takeHourly(fixture, [archiveWith(100)]);
+    await takeHourly(fixture, [archiveWith(30), archiveWith(100)]);
+    const [source] = snapshotNamesIn(aws);
     const { snapshots, stop } = startLoopWithRetention(fixture);
     await fixture.clock.advance(MINUTE_MS);
     addSnapshot(aws, fixture.clock.now(), { reason: 'before a restore' });
-    fixture.vault.archive = archiveWith(3);
+    fixture.vault.archive = archiveWith(restored);
     await fixture.clock.advance(5 * MINUTE_MS);
-    await snapshots.request();
+    await snapshots.request(isRecorded ? 'after a restore' : 'on request', { ms: HOUR_MS, also: [source!] });
     await fixture.clock.advance(MINUTE_MS);
     await stop();
-    expect(lossesIn(fixture)).toEqual([]);
+    expect(lossesIn(fixture).map((line) => line.replace(` ${MOUNT}`, ''))).toEqual(losses);
   });
 
   it('is still reported after someone has deleted that snapshot', async () => {

@@ -304,7 +304,7 @@ describe('retention', () => {
   it('deletes nothing at a destination with a static name, even manually', async () => {
     const storage = storageWith([1, 2, 3]);
     const { cluster, state } = await createCheckedCluster(storage, { ...keepLast(1), staticName: 'latest' });
-    const { plan } = await planPrune(cluster, cluster.destinations[0]!, state, NEVER_ABORTED);
+    const { plan } = await planPrune(cluster, cluster.destinations[0]!, state, {}, NEVER_ABORTED);
     expect(plan).toMatchObject({ keep: [{}, {}, {}], remove: [] });
   });
 });

@@ -135,7 +135,7 @@ describe('a run', () => {
       kms_fingerprint: null,
       raft_index: 42,
       raft_term: 3,
-      raft_servers: [{ id: 'node1', voter: true }],
+      raft_servers: [{ id: 'node1', voter: true, address: 'node1:8201' }],
       archive_bytes: ARCHIVE.length,
       archive_sha256: sha256Hex(ARCHIVE),
       stored_bytes: ARCHIVE.length,

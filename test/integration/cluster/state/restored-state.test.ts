@@ -1,5 +1,5 @@
-// After a restore, the latest snapshot holds the state that was discarded. These tests check that the daemon
-// soon takes a snapshot of the restored state, whenever the restore happens.
+// After a restore, the latest snapshot holds the state that was discarded. These tests check that a snapshot
+// of the restored state follows, whenever the restore happens.
 
 import { expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
@@ -14,6 +14,7 @@ import {
   destinationOf,
   snapshotTimesIn,
   startLoop,
+  startLoopWithRetention,
 } from '../../../support/fixtures/cluster-fixture.ts';
 
 // The tests recognize the two states of Vault by their Raft index.
@@ -29,7 +30,7 @@ const CASES = [
 ];
 
 // `restore` first saves the current state at one destination. At its end, it requests a snapshot of the
-// restored state, unless it is killed before that.
+// restored state, unless it is killed before that. The next scheduled snapshot then has that state.
 it.each([
   ...CASES.map((timing) => ({ ...timing, end: 'that succeeds' })),
   ...CASES.map((timing) => ({ ...timing, end: 'that is killed' })),
@@ -53,15 +54,15 @@ it.each([
   addSnapshot(first!, clock.now(), { reason: 'before a restore', node: 'vault-0' });
   await clock.advance(4 * MINUTE_MS);
   fixture.vault.archive = buildArchive({ index: RESTORED_INDEX });
-  if (end === 'that succeeds') await snapshots.request();
-  await clock.advance(20 * MINUTE_MS);
+  if (end === 'that succeeds') await snapshots.request('after a restore');
+  await clock.advance(end === 'that succeeds' ? MINUTE_MS : everyMs);
   await stop();
   const latest = loop.state.destinations.map(({ snapshots }) => latestVerified(snapshots, clock.now()));
   expect(latest.map((snapshot) => snapshot?.manifest?.raft_index)).toEqual([RESTORED_INDEX, RESTORED_INDEX]);
   expect(findProblems(loop.state, clock.now())).toEqual([]);
 });
 
-it('takes only one extra snapshot after a restore, and continues the schedule', async () => {
+it('takes no extra snapshot because of a safety snapshot, which proves no restore', async () => {
   const clock = new FakeClock();
   const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
   const { stop } = startLoop(await createClusterFixture([destinationOf(aws)], { clock }));
@@ -69,13 +70,7 @@ it('takes only one extra snapshot after a restore, and continues the schedule', 
   addSnapshot(aws, clock.now(), { reason: 'before a restore' });
   await clock.advance(2 * HOUR_MS);
   await stop();
-  expect(snapshotTimesIn(aws).map((time) => time.slice(11))).toEqual([
-    '12:00',
-    '12:20',
-    '12:35',
-    '13:00',
-    '14:00',
-  ]);
+  expect(snapshotTimesIn(aws).map((time) => time.slice(11))).toEqual(['12:00', '12:20', '13:00', '14:00']);
 });
 
 it.each([
@@ -92,11 +87,12 @@ it.each([
     return buildArchive({ entries: [...initializedVaultEntries(), ...entries] });
   };
   fixture.vault.archive = archiveWith(100);
-  const { loop, stop } = startLoop(fixture);
+  const { loop, snapshots, stop } = startLoopWithRetention(fixture);
   await clock.advance(minute * MINUTE_MS);
   addSnapshot(aws, clock.now(), { reason: 'before a restore' });
   await clock.advance(4 * MINUTE_MS);
   fixture.vault.archive = archiveWith(3);
+  await snapshots.request('after a restore');
   await clock.advance(2 * HOUR_MS);
   expect(findProblems(loop.state, clock.now())).toEqual([]);
   await stop();

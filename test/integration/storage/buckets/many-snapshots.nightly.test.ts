@@ -60,7 +60,7 @@ it('deletes the oldest tenth, including the manifests', async () => {
     fixture.cluster,
     destination,
     state,
-    undefined,
+    {},
     NEVER_ABORTED,
   );
   expect([removed.length, postponed, error]).toEqual([

@@ -1,4 +1,5 @@
 import * as v from 'valibot';
+import { VERSION } from '../../base/version.ts';
 import { SnapshotError } from '../../errors.ts';
 import { type Cluster, locationsOf } from '../cluster.ts';
 import {
@@ -32,6 +33,8 @@ const SavedStateSchema = v.omit(ClusterStateSchema, [
 const StateFileSchema = v.variant('format', [
   v.object({
     format: v.literal(FORMAT),
+    /** The version of this program that has saved the file. Version 2.0 did not record it. */
+    version: v.optional(v.string()),
     fingerprint: v.string(),
     /** The location of each destination, by its name. */
     at: v.record(v.string(), v.string()),
@@ -47,8 +50,8 @@ export type StateFile = ReturnType<typeof openStateFile>;
 /**
  * Returns the functions that load the state of a cluster and save it for the next start. Without the state
  * file, nobody would notice that a destination's catalog was deleted while the daemon was stopped.
- * `fingerprint` identifies the configuration. If the configuration has changed, all manifests are read again,
- * because their signatures might no longer be trusted.
+ * `fingerprint` identifies the configuration. If the configuration or the program's version has changed, all
+ * manifests are read again, because their signatures might no longer be trusted.
  */
 export function openStateFile(cluster: Cluster, fingerprint: string, file: SavedFile) {
   const initial = initialState(cluster);
@@ -64,12 +67,18 @@ export function openStateFile(cluster: Cluster, fingerprint: string, file: Saved
         jobs: failInterruptedRuns(saved.state.jobs),
       };
       const state = withLocations(loaded, saved.at, locationsOf(cluster), cluster.clock.now().toISOString());
-      if (saved.fingerprint === fingerprint) fillCaches(cluster, state);
+      if (saved.version === VERSION && saved.fingerprint === fingerprint) fillCaches(cluster, state);
       return state;
     },
     async save(state: ClusterState): Promise<void> {
       const locations = locationsOf(cluster);
-      await file.save({ format: FORMAT, fingerprint, at: locations, state: toSavedState(state) });
+      await file.save({
+        format: FORMAT,
+        version: VERSION,
+        fingerprint,
+        at: locations,
+        state: toSavedState(state),
+      });
     },
   };
 }

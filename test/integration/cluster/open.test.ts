@@ -82,6 +82,18 @@ it('does not read known manifests again after a restart by systemd', async () =>
   }
 });
 
+it('reads all manifests again after an upgrade, which can change what is trusted', async () => {
+  const { watch, findStateFile, manifestsRead } = await createWatcher();
+  await watch();
+  const file = await findStateFile();
+  const { sum: _, version: __, ...saved } = JSON.parse(await readFile(file, 'utf8'));
+  await writeFile(file, withChecksum(saved));
+
+  await watch();
+
+  expect(manifestsRead).toHaveLength(6);
+});
+
 it('reports snapshots that were deleted before a restart, but not if the location has changed', async () => {
   const { locations, watch, removeManifests } = await createWatcher();
   expect(await watch()).toMatchObject({ location: locations[0], snapshots: [{}, {}, {}], missing: [] });

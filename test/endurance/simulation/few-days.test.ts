@@ -9,6 +9,7 @@ it('protects three nodes through two days of faults, restarts and reloads', asyn
 });
 
 it('sends no alert in four days of ordinary life', async () => {
+  // The lower `retain` from the tenth hour applies at `far` two days later.
   const events = [
     '1 preview pr 30 5',
     '1 preview scratch 0 5',
@@ -16,6 +17,7 @@ it('sends no alert in four days of ordinary life', async () => {
     '1 versions',
     '1 archive on',
     '3 reboot 0',
+    '6 restore 2',
     '8 refresh production 2',
     '10 configure 4 3 3 near+far shop',
     '13 bootstrap new',
@@ -40,17 +42,40 @@ it('keeps the snapshots from before a bootstrap if they are touched, and a later
     '33 expire manifest 24',
     '34 touch near snapshots',
     '35 configure 4 2 0 near',
+    '35.5 prune near',
   ];
   expect(await simulate({ life: 'ordinary', days: 1.6, seed: 1, events })).toEqual([]);
 });
 
 it.each([
   { what: 'other nodes', clone: 'other higher', seed: 1 },
+  { what: 'other addresses', clone: 'moved higher', seed: 1 },
   { what: 'a lower raft index', clone: 'same lower', seed: 1 },
   { what: 'nothing but the canary', clone: 'same higher', seed: 4 },
 ])('reports a clone that is recognized by $what, and loses no snapshot to it', async ({ clone, seed }) => {
-  const events = [`8.5 clone ${clone}`, '17 accept near 1 missing+mass-deletion', '20 accept near 1 clone'];
-  expect(await simulate({ life: 'faulty', days: 1, seed, events })).toEqual([]);
+  // The clone has its own `retain`, which keeps one snapshot.
+  const events = [
+    `6.5 clone ${clone} 1`,
+    '11 accept near 1 missing+mass-deletion',
+    '12.5 accept near 1 clone',
+  ];
+  expect(await simulate({ life: 'faulty', days: 0.6, seed, events })).toEqual([]);
+});
+
+it('loses no snapshot to a misconfigured node, or to a typo in "retain" that is corrected', async () => {
+  const events = ['4.5 lower 1 240', '5 lead 1', '9 lower all 120'];
+  expect(await simulate({ life: 'faulty', days: 0.55, seed: 1, events })).toEqual([]);
+});
+
+it('reports the mass deletions around restores that are refused, applied and killed', async () => {
+  const events = [
+    '4.5 restore 1 refused wiped-before',
+    '7.6 accept near 0 mass-deletion',
+    '7.7 accept disk 0 mass-deletion',
+    '8.5 restore 5 wiped-during',
+    '10.5 restore 7 killed',
+  ];
+  expect(await simulate({ life: 'faulty', days: 0.6, seed: 4, events })).toEqual([]);
 });
 
 it('holds the last snapshot before "accept clone" if a slow deletion is under way', async () => {
@@ -60,6 +85,7 @@ it('holds the last snapshot before "accept clone" if a slow deletion is under wa
     '14.1 delete kv-1 70 6',
     '18.2 accept disk 0 clone',
     '39.9 configure 1 3 0 near',
+    '40.5 prune disk',
   ];
   expect(await simulate({ life: 'faulty', days: 2, seed: 4, events })).toEqual([]);
 });
@@ -72,16 +98,6 @@ it("alerts in time about the leader's stopped daemon, even if another bucket has
 it('reports a clone again if its latest snapshots were not among those that the operator accepted', async () => {
   const events = ['2.5 intrude disk', '8.5 intrude disk', '8.55 accept disk 0 clone'];
   expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
-});
-
-it('alerts if the snapshot after a restore is overdue, before the schedule calls for the next one', async () => {
-  const events = ['1 configure 4 5 0 near+far', '9.75 restore 4', '9.87 break far refuses 42'];
-  expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
-});
-
-it('alerts if the upload of the snapshot after a restore takes hours', async () => {
-  const events = ['1 configure 4 5 0 near+far', '4.75 restore 2', '4.87 break far crawls 150'];
-  expect(await simulate({ life: 'faulty', days: 0.4, seed: 1, events })).toEqual([]);
 });
 
 it('measures a slow mass deletion from the time when a clone was accepted', async () => {

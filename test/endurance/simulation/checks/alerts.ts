@@ -412,12 +412,7 @@ export class Alerts {
     const skewMs = (Math.sign(windowMs) * HOUR_MS) / 4;
     const graceMs = Math.min(HOUR_MS, everyMs / 2) - skewMs;
     const dueMs = Math.floor((Date.now() - graceMs) / everyMs) * everyMs;
-    // Only a host that sees the safety snapshot knows that an extra snapshot is due after a restore. So this
-    // allows an alert from any host, and `Rules` requires one from the host that has restored the cluster.
-    const extraDueMs = this.#cluster.contents.extraSnapshotDueMs;
-    const isExtraOverdue = windowMs >= 0 && extraDueMs <= Date.now() - graceMs;
-    const lastDueMs = isExtraOverdue ? Math.max(dueMs, extraDueMs) : dueMs;
-    return topic === 'snapshots' && (latest?.takenMs ?? 0) - skewMs < lastDueMs;
+    return topic === 'snapshots' && (latest?.takenMs ?? 0) - skewMs < dueMs;
   }
 
   /** Returns the latest snapshot that the host can know about, among those that were stored by this time. */

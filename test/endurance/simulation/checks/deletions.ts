@@ -2,8 +2,8 @@
 
 import { DAY_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/snapshot/manifest.ts';
-import type { Objects } from '../model/destinations.ts';
-import type { SimulatedCluster } from '../model/simulated-cluster.ts';
+import type { SimulatedHost } from '../model/host.ts';
+import { catalogIn, type SimulatedCluster } from '../model/simulated-cluster.ts';
 
 /** Smaller secrets engines are ignored. */
 const MIN_RECORDS = 20;
@@ -21,44 +21,52 @@ export class Deletions {
 
   /**
    * Compares a new snapshot with the last one at the same destination, and with those from the past day that
-   * are still stored. After a restore, nothing is compared with the discarded state.
+   * are still stored. After a restore, its source takes the place of the discarded state.
    */
-  onSnapshot(subject: string, objects: Objects, snapshot: Manifest): void {
+  onSnapshot(host: SimulatedHost, destination: string, snapshot: Manifest): void {
+    const subject = host.subjectOf(destination);
+    const objects = host.objectsAt(destination);
     const { contents } = this.#cluster;
-    const { restoredAt, restoredFrom } = contents;
-    const isHidden = restoredFrom.startsWith('disk') && restoredFrom !== subject;
+    const { restoredAt, lastRestore } = contents;
+    const isHidden = !host.knowsRestoreAt(destination);
     if (snapshot.reason === 'before a restore' || snapshot.raft_index < restoredAt) return;
 
     const acceptedMs = this.#cluster.acceptedMs.get(subject) ?? 0;
-    const certainFromMs = Math.max(acceptedMs, contents.extraSnapshotDueMs);
     const isLater = (manifest: Manifest, ms: number) => Date.parse(manifest.taken_at) > ms;
     const recent = (this.#recentSnapshots.get(subject) ?? []).filter(
       (manifest, index) => index === 0 || isLater(manifest, Math.max(acceptedMs, Date.now() - DAY_MS)),
     );
-    const comparable = recent.filter((manifest) => manifest.raft_index > restoredAt);
-    this.#recentSnapshots.set(subject, [snapshot, ...recent]);
+    const sinceRestore = recent.filter((manifest) => manifest.raft_index > restoredAt);
+    const isRecord = snapshot.name === lastRestore?.recordName;
+    const source = lastRestore && (isRecord || sinceRestore.length === 0) ? [lastRestore.source] : [];
+    const comparable = [...sinceRestore, ...source];
+    this.#recentSnapshots.set(subject, [snapshot, ...source, ...recent]);
+
     // After `accept clone`, nothing shows which of the earlier snapshots are from the clone. So of those, a
     // daemon only has to compare the predecessor.
     const cloneAcceptedMs = this.#cluster.acceptedClones.get(subject)?.atMs ?? 0;
-    const mustCompare = comparable.filter(
-      (manifest) => manifest === recent[0] || isLater(manifest, cloneAcceptedMs),
-    );
+    const sinceRecord = sinceRestore.filter(({ name }) => name >= (lastRestore?.recordName ?? ''));
+    // Nothing is compared across a break in the history.
+    const isBeforeBreak = ({ name }: Manifest) =>
+      catalogIn(objects)?.breaks.some((later) => later.name > name);
+    const mustCompare = isRecord
+      ? source.filter((manifest) => !isBeforeBreak(manifest))
+      : sinceRecord.filter((manifest) => manifest === recent[0] || isLater(manifest, cloneAcceptedMs));
 
     for (const [engine, count] of Object.entries(contents.recordsAt(snapshot.raft_index))) {
       const countIn = (manifest: Manifest) => contents.recordsAt(manifest.raft_index)[engine]!;
       const isLost = (before: number) => before >= MIN_RECORDS && before > 2 * count;
       const hasMore = (manifest: Manifest) => isLost(countIn(manifest));
-      // A new leader cannot see on its own disk that another node has restored the cluster.
+      // Without the record of a restore, the data that it has removed looks like a mass deletion.
       if (isHidden && recent.some(hasMore))
         this.#cluster.break(`mass_deletion ${subject}`, 'possible', Number.POSITIVE_INFINITY);
 
-      // The first snapshot after a restore can only be compared with the restored state.
-      if (comparable.length > 0 ? !comparable.some(hasMore) : !isLost(contents.restored[engine]!)) continue;
+      if (!comparable.some(hasMore)) continue;
 
       // Retention can have deleted some of the earlier snapshots, and nobody can know whether a deletion was
       // before or after `accept`.
       const certain = mustCompare.filter(
-        (manifest) => hasMore(manifest) && objects.has(manifest.name) && isLater(manifest, certainFromMs),
+        (manifest) => hasMore(manifest) && objects.has(manifest.name) && isLater(manifest, acceptedMs),
       );
       const maxRecords = Math.max(...certain.map(countIn));
       const names = certain.filter((manifest) => countIn(manifest) === maxRecords).map(({ name }) => name);

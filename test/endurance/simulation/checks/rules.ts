@@ -2,14 +2,13 @@
 // daemons, and passes on what they do to the other checks in this folder: alerts.ts, breaks.ts, deletions.ts
 // and schedule.ts. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
 
-import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, WEEK_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/snapshot/manifest.ts';
 import type { Observer, SimulatedLogLine } from '../model/daemon.ts';
 import type { SimulatedHost } from '../model/host.ts';
+import { keptBy } from '../model/retain.ts';
 import {
   catalogIn,
-  keptBy,
-  manifestIn,
   type SimulatedCluster,
   type SimulationSettings,
   simulatedSnapshotsIn,
@@ -55,7 +54,7 @@ export class Rules implements Observer {
   onLine(host: SimulatedHost, line: SimulatedLogLine): void {
     if (this.#isVerbose) this.#cluster.note(`    ${host.name} ${JSON.stringify(line)}`);
     if (!this.#cluster.shape.isOrdinary) this.#alerts.onLine(host, line);
-    else if (line.event === 'problem')
+    else if (line.event === 'problem' && !this.#cluster.faultOf(`${line.topic} ${line.destination}`))
       this.#cluster.violate(`${host.name} sends an alert in ordinary life: ${line.message}`);
     // If a schema rejected what the daemon has saved, the node would forget its snapshots and alerts.
     if (line.event === 'state_not_loaded')
@@ -65,11 +64,30 @@ export class Rules implements Observer {
   }
 
   onSnapshot(host: SimulatedHost, destination: string, manifest: Manifest): void {
+    if (host.cloned) {
+      this.#breaks.onSnapshot(host, destination, manifest);
+      return;
+    }
     host.expectedAt(destination);
-    this.#schedule.onSnapshot(host, destination, manifest);
+    if (manifest.reason.endsWith('a restore')) this.#onRestoreSnapshot(host.subjectOf(destination), manifest);
+    // The documentation says: "If another host has caused a break since the leader's last upload, it takes a
+    // snapshot."
+    if (!this.#breaks.hasBreakSinceUpload(host, destination))
+      this.#schedule.onSnapshot(host, destination, manifest);
     this.#breaks.onSnapshot(host, destination, manifest);
-    if (this.#cluster.shape.isOrdinary) return;
-    this.#deletions.onSnapshot(host.subjectOf(destination), host.objectsAt(destination), manifest);
+    if (!this.#cluster.shape.isOrdinary) this.#deletions.onSnapshot(host, destination, manifest);
+  }
+
+  /** The snapshots that `restore` takes must stay for a week, and so must its source. */
+  #onRestoreSnapshot(subject: string, { name, reason, taken_at, raft_index, keep }: Manifest): void {
+    // The clocks of two hosts can differ by twenty minutes.
+    const untilMs = Date.parse(taken_at) + WEEK_MS - 20 * MINUTE_MS;
+    for (const kept of [name, ...keep!.also]) {
+      this.#cluster.keep(subject, [kept], untilMs);
+      this.#cluster.protectedUntilMs.set(kept, Date.parse(taken_at) + WEEK_MS);
+    }
+    const { lastRestore, restoredAt } = this.#cluster.contents;
+    if (reason === 'after a restore' && raft_index >= restoredAt) lastRestore!.recordName = name;
   }
 
   /** Checks that retention was allowed to delete this snapshot. */
@@ -78,8 +96,8 @@ export class Rules implements Observer {
     this.#deleted.set(subject, { name, atMs: Date.now() });
     const objects = host.objectsAt(destination);
 
-    // The documentation promises to keep "the last snapshot before a mass deletion, until you accept it", and
-    // "the safety snapshot for a week".
+    // The documentation promises to keep "the last snapshot before a mass deletion", and "the snapshots around
+    // a recovery, for a week".
     for (const kept of this.#cluster.keptAt(subject))
       if (kept.includes(name) && !kept.some((otherName) => otherName !== name && objects.has(otherName)))
         this.#cluster.violate(`${subject}: ${host.name} deletes the protected ${name}`);
@@ -92,6 +110,12 @@ export class Rules implements Observer {
       views.every((view) => keptBy(settings, destination, view).has(name));
     if (host.possibleSettings.every(isKeptBy))
       this.#cluster.violate(`${subject}: ${host.name} deletes ${name}, which "retain" keeps`);
+    // "A typo, a clone or one misconfigured node can't shorten your history." The exception is a daemon that
+    // is not allowed to read the catalog.
+    const history = this.#cluster.retainHistoryAt(host, destination);
+    const canRead = !this.#cluster.faultsWithin(HOUR_MS, subject).includes('unreadable');
+    if (canRead && host.possibleSettings.every((own) => history.mustObey(own).some(isKeptBy)))
+      this.#cluster.violate(`${subject}: ${host.name} deletes ${name}, which the recorded "retain" keeps`);
     if (this.#breaks.mustKeep(host, destination, name))
       this.#cluster.violate(`${subject}: ${host.name} deletes ${name}, which "retain" kept before a break`);
 
@@ -124,12 +148,10 @@ export class Rules implements Observer {
     const stateLostMs = Math.max(...hosts.map((node) => node.stateLostMs));
     for (const { name, sinceMs } of [...settings.buckets, { name: 'disk', sinceMs: leader.sinceMs }]) {
       this.#checkDestination(host, name, sinceMs);
-      this.#checkExtraSnapshot(host, name, sinceMs);
       this.#checkVerified(host.subjectOf(name), Math.max(sinceMs, stateLostMs, this.#movedMs(name)));
 
       if (!host.hasRunUndisturbed(HOUR_MS, name)) continue;
       this.#checkAccepted(host.subjectOf(name));
-      this.#checkRestored(host, name);
     }
 
     this.#alerts.check();
@@ -173,26 +195,6 @@ export class Rules implements Observer {
       this.#cluster.violate(`${subject}: no snapshot since ${hoursAt(lastMs)}, and no alert`);
   }
 
-  /**
-   * Checks that the extra snapshot after a restore arrives, or that there is an alert. The leader knows of the
-   * restore if it has seen the safety snapshot.
-   */
-  #checkExtraSnapshot(leader: SimulatedHost, destination: string, sinceMs: number): void {
-    const { extraSnapshotDueMs: dueMs, restoredFrom } = this.#cluster.contents;
-    const graceMs = Math.min(HOUR_MS, this.#cluster.intervalMs() / 2);
-    const lateMs = Date.now() - dueMs;
-    if (restoredFrom === '' || sinceMs > dueMs || lateMs <= graceMs + 3 * STEP_MS || lateMs > DAY_MS) return;
-
-    const hasSeenSafetySnapshot = this.#cluster.faultsWithin(lateMs + HOUR_MS / 2, restoredFrom).length === 0;
-    if (!hasSeenSafetySnapshot || !leader.hasRunUndisturbed(lateMs + HOUR_MS / 2)) return;
-
-    const subject = leader.subjectOf(destination);
-    const arrived = [...leader.snapshotsAt(destination), ...(this.#cluster.lost.get(subject) ?? [])];
-    const isReported = this.#alerts.has('snapshots', subject) || this.#alerts.isChanging;
-    if (!isReported && !arrived.some(({ takenMs }) => takenMs >= dueMs))
-      this.#cluster.violate(`${subject}: no snapshot at ${hoursAt(dueMs)} after the restore, and no alert`);
-  }
-
   /** Checks that retention has removed old snapshots from the destination and from its catalog. */
   #checkRetention(leader: SimulatedHost, destination: string, lastMs: number): void {
     const subject = leader.subjectOf(destination);
@@ -212,6 +214,7 @@ export class Rules implements Observer {
     const old = snapshots.filter(({ name, storedMs }) => storedMs < nowMs - DAY_MS && !kept.includes(name));
     const allowed = this.#cluster
       .settingsWithin(DAY_MS)
+      .flatMap((own) => this.#cluster.retainHistoryAt(leader, destination).mayObey(own, HOUR_MS))
       .flatMap((settings) => [
         ...keptBy(settings, destination, snapshots),
         ...keptBy(settings, destination, old),
@@ -245,18 +248,6 @@ export class Rules implements Observer {
       if (isCertain && !this.#alerts.has(topic, subject))
         this.#cluster.violate(`${subject}: no alert about "${topic}", although nobody has accepted it`);
     }
-  }
-
-  /** Even if `restore` was killed, each destination soon has a snapshot of the restored state. */
-  #checkRestored(host: SimulatedHost, destination: string): void {
-    const { restoredAt } = this.#cluster.contents;
-    const ageMs = Date.now() - START_MS - restoredAt;
-    const [latest] = host.snapshotsAt(destination);
-    if (restoredAt === 0 || !latest || ageMs < HOUR_MS || ageMs > 2 * DAY_MS) return;
-    if (manifestIn(host.objectsAt(destination), latest.name).raft_index < restoredAt)
-      this.#cluster.violate(
-        `${host.subjectOf(destination)}: ${latest.name} has the state before the restore`,
-      );
   }
 
   /**

@@ -1,6 +1,6 @@
 // Each destination gets at most one scheduled snapshot per interval.
 
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/snapshot/manifest.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';
@@ -58,21 +58,11 @@ export class Schedule {
     const shorter = others.filter((scheduled) => scheduled.everyMs < everyMs);
     const count = others.length - shorter.length + Math.min(1, shorter.length);
 
-    if (count <= this.#countExtras(host.subjectOf(destination), beganMs)) return;
+    // One extra snapshot can replace a latest snapshot that was deleted.
+    const lost = this.#cluster.lost.get(host.subjectOf(destination)) ?? [];
+    const isReplacement = lost.some(({ wasLatest, lostMs }) => wasLatest && lostMs >= beganMs);
+    if (count <= Number(isReplacement)) return;
     const text = `${others.length + 1} scheduled snapshots in the interval from ${hoursAt(beganMs)}`;
     this.#cluster.violate(`${host.subjectOf(destination)}: ${text}`);
-  }
-
-  /**
-   * Returns how many extra snapshots the interval may have. One can replace a latest snapshot that was
-   * deleted, and one follows each `restore` after 15 minutes.
-   */
-  #countExtras(subject: string, beganMs: number): number {
-    const { lost, contents, shape } = this.#cluster;
-    const isReplaced = lost.get(subject)?.some(({ wasLatest, lostMs }) => wasLatest && lostMs >= beganMs);
-    const restores = shape.isOrdinary
-      ? []
-      : contents.replacedMs.filter((ms) => ms >= beganMs - 30 * MINUTE_MS);
-    return Number(isReplaced ?? false) + restores.length;
   }
 }

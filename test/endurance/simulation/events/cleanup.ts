@@ -1,16 +1,19 @@
-// A lifecycle rule or a script that deletes old files in the first bucket.
+// A lifecycle rule or a script that deletes old files in the first bucket. The loss of a protected snapshot
+// would cause an alert, so the operator has excluded those.
 
-import { MINUTE_MS } from '../../../../src/base/units.ts';
+import { DAY_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { SeededRandom } from '../../../support/helpers/seeded-random.ts';
 import type { Objects } from '../model/destinations.ts';
 import { type SimulatedCluster, simulatedSnapshotsIn } from '../model/simulated-cluster.ts';
 import { repeatEvery } from '../model/time.ts';
 
 export class Cleanup {
+  readonly #cluster: SimulatedCluster;
   readonly #random: SeededRandom;
   #run: ((objects: Objects) => void) | undefined;
 
   constructor(cluster: SimulatedCluster, random: SeededRandom) {
+    this.#cluster = cluster;
     this.#random = random;
     repeatEvery(50 * MINUTE_MS, () => this.#run?.(cluster.bucketAt(cluster.settings.buckets[0]!.location)));
   }
@@ -19,7 +22,7 @@ export class Cleanup {
   expireAfter(ms: number): void {
     this.#run = (objects) => {
       for (const [key, { modifiedAt }] of objects)
-        if (Date.now() - modifiedAt.getTime() >= ms && this.#random.chance(0.2)) objects.delete(key);
+        if (Date.now() - modifiedAt.getTime() >= ms && this.#random.chance(0.2)) this.#delete(objects, key);
     };
   }
 
@@ -35,7 +38,7 @@ export class Cleanup {
    */
   keepLatest(count: number): void {
     this.#run = (objects) => {
-      for (const { name } of simulatedSnapshotsIn(objects, false).slice(count)) objects.delete(name);
+      for (const { name } of simulatedSnapshotsIn(objects, false).slice(count)) this.#delete(objects, name);
     };
   }
 
@@ -44,5 +47,12 @@ export class Cleanup {
     const wasActive = this.#run !== undefined;
     this.#run = undefined;
     return wasActive;
+  }
+
+  #delete(objects: Objects, key: string): void {
+    const name = key.replace(/^manifests\/|\.json$/g, '');
+    // The catalog only forgets a protection at the next snapshot.
+    const untilMs = (this.#cluster.protectedUntilMs.get(name) ?? 0) + this.#cluster.intervalMs(DAY_MS);
+    if (untilMs < Date.now()) objects.delete(key);
   }
 }

@@ -1,6 +1,7 @@
 // The events of a simulation with faults, either random or from `SIM_PLAY`. An event is a line of words, such
-// as `break near full 90`. This file has the faults, restarts and reloads, and incidents.ts has the deletions
-// and attacks. Simulations without faults use ordinary-life.ts, with users.ts and cleanup.ts.
+// as `break near full 90`. This file has the faults, restarts and reloads, incidents.ts has the deletions,
+// clones and attacks, and restores.ts has the restores. Simulations without faults use ordinary-life.ts, with
+// users.ts and cleanup.ts.
 
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
@@ -13,10 +14,10 @@ import {
   deleteRecords,
   eraseDrills,
   loseSnapshot,
-  restore,
   runClone,
   storeCloneSnapshots,
 } from './incidents.ts';
+import { restore } from './restores.ts';
 
 /** Returns a random event: a verb, its subject, and details such as a number of minutes. */
 export function randomEvent(random: SeededRandom): string {
@@ -37,6 +38,9 @@ export function randomEvent(random: SeededRandom): string {
   ]);
   const buckets = random.pick(['near', 'near+far']);
   const interruption = random.pick(['restart', 'kill', 'rename', 'forget']);
+  const outcome = random.pick(['', 'killed', 'refused']);
+  const wipe = random.pick(['', '', 'wiped-before', 'wiped-during', 'wiped-after']);
+  const clone = `${random.pick(['other', 'moved', 'same'])} ${random.pick(['higher', 'lower'])} ${random.pick([1, 2])}`;
   return random.pick([
     `lead ${hostIndex}`,
     `lead ${hostIndex}`,
@@ -44,6 +48,9 @@ export function randomEvent(random: SeededRandom): string {
     // The details are the interval in hours, `last`, `daily`, the buckets, and the name of the cluster.
     `configure ${random.pick([1, 2, 4])} ${random.pick([3, 5, 7])} ${random.pick([0, 3])} ${buckets} ${random.pick(['', 'shop', 'bank'])}`,
     `mistype ${minutes}`,
+    // One node or all of them keep a single snapshot by mistake, until someone corrects that.
+    `lower ${random.pick(['all', hostIndex])} ${random.pick([minutes, 5 * minutes])}`,
+    `prune ${destinationName}`,
     // The daemon starts again after some minutes, or hours.
     `${interruption} ${random.integerBelow(NODE_COUNT + 1)} ${random.integerBelow(10)}`,
     `${interruption} ${random.integerBelow(NODE_COUNT + 1)} ${random.pick([0, 5, 300])}`,
@@ -58,8 +65,8 @@ export function randomEvent(random: SeededRandom): string {
     `delete ${random.pick(['kv-1', 'pki-2'])} ${random.pick([70, 100])} ${random.pick([0, 0, 6])}`,
     'refill',
     // This restores the state from some hours ago.
-    `restore ${random.integerBelow(10)} ${random.pick(['', 'killed'])}`,
-    `intrude ${destinationName}`,
+    `restore ${random.integerBelow(10)} ${outcome} ${wipe}`,
+    random.pick([`intrude ${destinationName}`, `clone ${clone}`]),
     `erase ${destinationName}`,
     // The number is the node where the operator runs `accept`.
     `accept ${destinationName} ${hostIndex} ${random.pick(['missing', 'mass-deletion', 'clone'])}`,
@@ -75,21 +82,24 @@ export async function runEvent(event: string, cluster: SimulatedCluster): Promis
   const ms = Number(details.at(-1)) * MINUTE_MS;
   // The hosts need time to detect the end of the last fault.
   if (verb === 'break' && cluster.faultsWithin(HOUR_MS, subject).length > 0) return;
+  // The checks cannot tell what a clone's snapshots should mean during other events.
+  if (cluster.hasClone) return;
   cluster.note(event);
 
   if (verb === 'lead') changeLeader(cluster, Number(subject));
   if (verb === 'snapshot') await takeSnapshot(event, cluster, host!);
   if (verb === 'configure') await configure([subject, ...details], cluster);
   if (verb === 'mistype') await mistype(Number(subject) * MINUTE_MS, hosts);
+  if (verb === 'lower') await lowerRetain(host ? [host] : hosts, ms);
   if (verb === 'lose') await loseSnapshot(subject, Number(details[0]), cluster);
   if (verb === 'delete') await deleteRecords(subject, Number(details[0]), Number(details[1]), cluster);
-  // The other rules do not expect a real clone, so this is never a random event.
-  if (verb === 'clone') await runClone(subject === 'other', details[0] === 'higher', cluster);
+  if (verb === 'clone') await runClone([subject, ...details], cluster);
   if (verb === 'refill') cluster.contents.complete();
-  if (verb === 'restore') await restore(Number(subject), details[0] === 'killed', cluster);
+  if (verb === 'restore') await restore(Number(subject), details, cluster);
 
   const isUsed = cluster.leaderHost.destinations.includes(subject);
   if (verb === 'intrude' && isUsed) await storeCloneSnapshots(subject, cluster);
+  if (verb === 'prune') await prune(subject, cluster);
   if (verb === 'erase' && isUsed) await eraseDrills(subject, cluster);
   if (verb === 'accept' && isUsed)
     for (const kind of details[1]!.split('+')) await accept(kind, subject, Number(details[0]), cluster);
@@ -157,6 +167,22 @@ async function mistype(ms: number, hosts: readonly SimulatedHost[]): Promise<voi
   await reload(hosts, true);
   await pause(ms, NEVER_ABORTED);
   await reload(hosts, false);
+}
+
+/** Gives these hosts a `retain` that is valid, but keeps only one snapshot. It is corrected after `ms`. */
+async function lowerRetain(hosts: readonly SimulatedHost[], ms: number): Promise<void> {
+  if (hosts.some(({ wrongRetain, isMistyped }) => wrongRetain || isMistyped)) return;
+  for (const host of hosts) host.wrongRetain = { last: 1, daily: 0 };
+  await reload(hosts, false);
+  await pause(ms, NEVER_ABORTED);
+  for (const host of hosts) host.wrongRetain = undefined;
+  await reload(hosts, false);
+}
+
+/** Confirms the leader's `retain` at a destination. Nobody confirms a mistake. */
+export async function prune(destination: string, { leaderHost: host }: SimulatedCluster): Promise<void> {
+  if (!host.destinations.includes(destination) || host.wrongRetain || host.isMistyped) return;
+  if (host.hasRunUndisturbed(HOUR_MS / 4, ...host.destinations)) await host.prune(destination);
 }
 
 export async function reload(hosts: readonly SimulatedHost[], isMistyped: boolean): Promise<void> {

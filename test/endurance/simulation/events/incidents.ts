@@ -9,9 +9,9 @@ import { nameSnapshot } from '../../../../src/snapshot/name.ts';
 import { VaultContents } from '../model/contents.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';
+import { keptBy } from '../model/retain.ts';
 import {
   catalogIn,
-  keptBy,
   manifestIn,
   NODE_COUNT,
   type SimulatedCluster,
@@ -35,33 +35,6 @@ export async function deleteRecords(
   }
 }
 
-/**
- * Rolls back by some hours, like `vault-snapshotd restore`. If the command is killed, it takes no snapshot
- * afterwards.
- */
-export async function restore(hours: number, isKilled: boolean, cluster: SimulatedCluster): Promise<void> {
-  const { leaderHost: host, contents } = cluster;
-  const [destination = ''] = host.destinations;
-  const snapshots = host.snapshotsAt(destination);
-  const target = snapshots.find(({ takenMs }) => takenMs < Date.now() - hours * HOUR_MS);
-  if (!target || !host.hasRunUndisturbed(HOUR_MS / 2, destination)) return;
-  const objects = host.objectsAt(destination);
-  const { raft_index: index } = manifestIn(objects, target.name);
-  const untilMs = Date.now() + 7 * DAY_MS;
-  const keep = { until: new Date(untilMs).toISOString(), also: [] };
-  const name = storeCopy(objects, snapshots[0]!.name, {
-    reason: 'before a restore',
-    node: host.name,
-    keep,
-    sequence: null,
-  });
-  // The clock of the leader can be ten minutes ahead.
-  cluster.keep(host.subjectOf(destination), [name], untilMs - 10 * MINUTE_MS);
-  await pause(5 * MINUTE_MS, NEVER_ABORTED);
-  contents.restore(index, host.subjectOf(destination));
-  if (!isKilled) await host.call('snapshot');
-}
-
 const CLONE_NODES = ['clone-0', 'clone-1'];
 
 /** Stores one snapshot each in the name of two clones. */
@@ -78,12 +51,12 @@ export async function storeCloneSnapshots(destination: string, cluster: Simulate
   }
   const storedMs = Date.now();
   // A clone shows when the original continues its own history after the clone's snapshots. A restore rolls
-  // back the sequence numbers that prove this, and they are not compared until ten minutes after it. A real
-  // clone would show at its next snapshot, but these two store no more.
+  // back the sequence numbers that prove this. A real clone would show at its next snapshot, but these two
+  // store no more.
   const isHiddenByRestore = () => {
     const next = host.snapshotsAt(destination).findLast(({ takenMs }) => takenMs > storedMs);
-    const fromMs = Math.min(latest.takenMs, storedMs - 10 * MINUTE_MS);
-    return cluster.contents.replacedMs.some((ms) => ms >= fromMs && ms <= (next?.takenMs ?? Date.now()));
+    const untilMs = next?.takenMs ?? Date.now();
+    return cluster.contents.replacedMs.some((ms) => ms >= latest.takenMs && ms <= untilMs);
   };
   // `accept` only applies to the snapshots that it has listed, which are those in the catalog.
   const wasAccepted = () => {
@@ -95,31 +68,45 @@ export async function storeCloneSnapshots(destination: string, cluster: Simulate
 
 /**
  * Someone bootstraps a second cluster from the latest snapshot, and starts a daemon there with the same
- * configuration. It takes enough snapshots to displace those of the original, and then follows the schedule.
+ * buckets. It takes enough snapshots to displace those of the original, and then follows the schedule.
+ *
+ * `nodes` is `other`, `moved` for the same raft IDs at other addresses, or `same`. `index` is `higher` or
+ * `lower`. `last` is the clone's own `retain`, if it has one.
  */
 export async function runClone(
-  hasOtherNodes: boolean,
-  hasHigherIndex: boolean,
+  [nodes, index, last]: readonly string[],
   cluster: SimulatedCluster,
 ): Promise<void> {
-  const { leaderHost, contents, settings } = cluster;
-  const snapshots = leaderHost.snapshotsAt('near');
-  const { raft_index: index } = manifestIn(leaderHost.objectsAt('near'), snapshots[0]!.name);
+  const { leaderHost, contents, settings, shape } = cluster;
+  const buckets = settings.buckets.map(({ name }) => name);
+  // Only a canary shows a clone that has nothing else of its own.
+  const isRecognizable = shape.hasCanary || nodes !== 'same' || index === 'lower';
+  const [latest] = leaderHost.snapshotsAt('near');
+  if (!latest || !isRecognizable || !leaderHost.hasRunUndisturbed(HOUR_MS, ...buckets)) return;
+
+  const { raft_index } = manifestIn(leaderHost.objectsAt('near'), latest.name);
   const cloned = new VaultContents();
-  cloned.replace(contents.dataAt(index), index + (hasHigherIndex ? DAY_MS : -DAY_MS / 4));
-  if (hasOtherNodes) cloned.nodes = ['clone'];
-  for (const name of keptBy(settings, 'near', snapshots)) cluster.keep('near', [name], Date.now() + DAY_MS);
-  cluster.break('clone near', 'possible', Number.POSITIVE_INFINITY);
+  cloned.replace(contents.dataAt(raft_index), raft_index + (index === 'higher' ? DAY_MS : -DAY_MS / 4));
+  if (nodes === 'other') cloned.nodes = ['clone'];
+  if (nodes === 'moved') cloned.domain = 'staging';
+  for (const bucket of buckets) {
+    for (const name of keptBy(settings, bucket, leaderHost.snapshotsAt(bucket)))
+      cluster.keep(bucket, [name], Date.now() + DAY_MS);
+    cluster.break(`clone ${bucket}`, 'possible', Number.POSITIVE_INFINITY);
+  }
 
   const host = leaderHost.clone(cloned);
+  if (last) host.wrongRetain = { last: Number(last), daily: 0 };
+  cluster.hasClone = true;
   host.start();
   for (let run = 0; run <= settings.last; run++) {
     await pause(MINUTE_MS, NEVER_ABORTED);
     await host.call('snapshot');
   }
-  await pause(3 * cluster.intervalMs(), NEVER_ABORTED);
+  await pause(2 * cluster.intervalMs(), NEVER_ABORTED);
   await host.stop();
-  cluster.break('clone near', 'certain', Number.POSITIVE_INFINITY);
+  cluster.hasClone = false;
+  for (const bucket of buckets) cluster.break(`clone ${bucket}`, 'certain', Number.POSITIVE_INFINITY);
 }
 
 /** Deletes all records of restore drills. */

@@ -4,10 +4,12 @@ import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { SeededRandom } from '../../../support/helpers/seeded-random.ts';
+import { ROLLBACK_WINDOW_MS } from '../checks/breaks.ts';
 import type { SnapshotData } from '../model/contents.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { Machine, SimulatedHost } from '../model/host.ts';
 import {
+  catalogIn,
   manifestIn,
   NODE_COUNT,
   type SimulatedBucket,
@@ -16,7 +18,9 @@ import {
 } from '../model/simulated-cluster.ts';
 import { STEP_MS } from '../model/time.ts';
 import { Cleanup } from './cleanup.ts';
-import { changeLeader, reload } from './events.ts';
+import { changeLeader, prune, reload } from './events.ts';
+import { accept } from './incidents.ts';
+import { restore } from './restores.ts';
 import { expireTokens, importData, lowerMaxVersions, runPreview } from './users.ts';
 
 /** Returns a random event: a verb and its details, as in `randomEvent`. */
@@ -40,6 +44,9 @@ export function randomOrdinaryEvent(random: SeededRandom): string {
     `expire ${random.pick(['rule 24', 'within 24', 'script 6', 'nothing', 'nothing'])}`,
     `archive ${random.pick(['on', 'on', 'off'])}`,
     'move',
+    `prune ${random.pick(['near', 'disk'])}`,
+    // This restores the state from some hours ago.
+    `restore ${1 + random.integerBelow(9)}`,
     `touch ${random.pick(['near', 'disk'])} ${random.pick(['all', 'snapshots'])}`,
     // The cluster is bootstrapped onto nodes with the same raft IDs or with new ones.
     `bootstrap ${random.pick(['same', 'new'])}`,
@@ -89,6 +96,7 @@ export class OrdinaryLife {
     if (verb === 'reboot' && host) await this.#reboot(host);
     if (verb === 'replace' && host) await this.#replace(host);
     if (verb === 'switch') await this.#switchNodes(Number(first));
+    if (verb === 'prune') await prune(first, cluster);
     if (verb === 'preview')
       void runPreview(contents, `${first}-${++this.#serial}`, Number(second), Number(third));
     if (verb === 'tokens') void expireTokens(contents);
@@ -99,6 +107,8 @@ export class OrdinaryLife {
       touch(cluster.leaderHost.objectsAt(first), second === 'all' ? '' : '.snap');
 
     if (!shape.hasBuckets) return;
+    // Without a bucket, a later leader cannot know of a restore.
+    if (verb === 'restore') await this.#restore(Number(first));
     if (verb === 'expire') await this.#expire(first, Number(second));
     if (verb === 'archive' && first === 'on') cluster.archived.add(this.#near.location);
     if (verb === 'archive' && first === 'off') cluster.archived.clear();
@@ -167,20 +177,33 @@ export class OrdinaryLife {
    */
   async #switchNodes(hours: number): Promise<void> {
     const { nodes } = this.#cluster.contents;
-    // The operator takes a snapshot first, as before any upgrade. If one snapshot showed both a refresh and
-    // the new nodes, the former nodes would look like a clone when they return.
-    await this.#takeSnapshot();
-    await pause(MINUTE_MS, NEVER_ABORTED);
     const former = await this.#rebuild();
     if (hours === 0) return;
     await pause(hours * HOUR_MS, NEVER_ABORTED);
     this.#cluster.note('the former nodes return');
+    // The documentation says: "One cluster can look like two if you go back to its former nodes within two
+    // days. Then just run `vault-snapshotd accept clone`."
+    const buckets = this.#cluster.settings.buckets.map(({ name }) => name);
+    for (const bucket of buckets) this.#cluster.break(`clone ${bucket}`, 'possible', 2 * HOUR_MS);
     await this.#rebuild(former);
     this.#cluster.contents.nodes = nodes;
-    // Their return needs its own snapshot, too, in case a destination is removed before it has received one
-    // from them.
     await pause(5 * MINUTE_MS, NEVER_ABORTED);
     await this.#takeSnapshot();
+    await pause(HOUR_MS / 2, NEVER_ABORTED);
+    for (const bucket of buckets) {
+      const { breaks = [] } = catalogIn(this.#cluster.leaderHost.objectsAt(bucket)) ?? {};
+      if (breaks.some(({ shows_clone }) => shows_clone)) await accept('clone', bucket, 0, this.#cluster);
+    }
+  }
+
+  /** Restores a snapshot from before an import, so that a secrets engine disappears. */
+  async #restore(hours: number): Promise<void> {
+    const { contents, leaderHost } = this.#cluster;
+    if (!leaderHost.hasRunUndisturbed(HOUR_MS)) return;
+    importData(contents, `import-${++this.#serial}`);
+    await pause(MINUTE_MS, NEVER_ABORTED);
+    await this.#takeSnapshot();
+    await restore(hours, [], this.#cluster);
   }
 
   /** Replaces the machines of all nodes, by default with new ones. Returns the former ones. */
@@ -215,20 +238,10 @@ export class OrdinaryLife {
     contents.replace(contents.dataAt(index), index + 1);
   }
 
-  /**
-   * Waits until the last rollback is long enough ago. Two breaks in the history within 12 hours can look
-   * exactly like a clone, and a break only shows at the next snapshot.
-   */
+  /** Waits until the last rollback is long enough ago, so that the next one cannot look like a clone. */
   async #waitAfterRollback(): Promise<void> {
     const lastMs = this.#cluster.contents.replacedMs.at(-1) ?? 0;
-    await pauseUntil(lastMs + 13 * HOUR_MS + this.#cluster.intervalMs(DAY_MS));
-    // A disk only gets its next snapshot when its node leads again, which can be days after the rollback.
-    for (const host of this.#cluster.hosts) {
-      const latestFirst = host.snapshotsAt('disk');
-      const firstAfter = latestFirst.findLast(({ takenMs }) => takenMs > lastMs);
-      const hasEarlier = latestFirst.some(({ takenMs }) => takenMs <= lastMs);
-      if (firstAfter && hasEarlier) await pauseUntil(firstAfter.takenMs + 13 * HOUR_MS);
-    }
+    await pauseUntil(lastMs + ROLLBACK_WINDOW_MS);
   }
 
   /** Each night, a staging cluster loses the data that tests have added during the day. */

@@ -1,6 +1,6 @@
 // What the simulated cluster contains. A restore or a bootstrap rolls all of it back.
 
-import { MINUTE_MS } from '../../../../src/base/units.ts';
+import type { Manifest } from '../../../../src/snapshot/manifest.ts';
 import { buildArchive, initializedVaultEntries } from '../../../support/fixtures/archive.ts';
 import { START_MS } from './time.ts';
 
@@ -19,6 +19,13 @@ export interface SimulatedEngine {
 /** What a snapshot contains. */
 export type SnapshotData = Pick<VaultContents, 'records' | 'engines' | 'secrets'>;
 
+/** A restore that Vault has applied. */
+interface Restore {
+  readonly source: Manifest;
+  /** The snapshot that the command has taken afterwards, if there is one yet. */
+  recordName?: string;
+}
+
 const ALL_RECORDS: Records = { 'kv-1': 100, 'pki-2': 40 };
 
 export class VaultContents {
@@ -30,12 +37,11 @@ export class VaultContents {
   secrets: ReadonlyMap<string, Secret> = new Map();
   /** The raft IDs of the nodes. */
   nodes: readonly string[] = ['raft-0', 'raft-1', 'raft-2'];
+  /** The DNS domain in the raft addresses of the nodes. */
+  domain = 'production';
   /** The raft index of the last restore. Only later snapshots have the present state. */
   restoredAt = 0;
-  /** The records right after the last restore. */
-  restored = ALL_RECORDS;
-  /** Where the safety snapshot is. Only nodes that see it know about the restore. */
-  restoredFrom = '';
+  lastRestore: Restore | undefined;
   /** When the data was replaced, by any means. */
   readonly replacedMs: number[] = [];
   #indexOffset = 40 - START_MS;
@@ -45,14 +51,6 @@ export class VaultContents {
   /** The raft index. It grows with the time, even during a restore. Only a bootstrap sets it back. */
   get index(): number {
     return Date.now() + this.#indexOffset;
-  }
-
-  /**
-   * When the extra snapshot after the last restore is due. A daemon assumes that a restore takes 15 minutes.
-   * Here, it ends after five.
-   */
-  get extraSnapshotDueMs(): number {
-    return (this.replacedMs.at(-1) ?? 0) + 10 * MINUTE_MS;
   }
 
   get isComplete(): boolean {
@@ -85,7 +83,8 @@ export class VaultContents {
         entries.push({ key: `logical/${uuid}/${number}`, value: 'x' });
     for (const [uuid, { keys }] of engines)
       for (const key of keys) entries.push({ key: `logical/${uuid}/${key}`, value: 'x' });
-    return buildArchive({ index, entries, servers: this.nodes.map((id) => ({ id, suffrage: 0 })) });
+    const servers = this.nodes.map((id) => ({ id, suffrage: 0, address: `${id}.${this.domain}:8201` }));
+    return buildArchive({ index, entries, servers });
   }
 
   dataAt(index: number): SnapshotData {
@@ -96,15 +95,11 @@ export class VaultContents {
     return this.dataAt(index).records;
   }
 
-  /**
-   * Restores a snapshot, like `vault-snapshotd restore`. `subject` is the destination with the safety
-   * snapshot.
-   */
-  restore(index: number, subject: string): void {
-    this.replace(this.dataAt(index), this.index);
-    this.restoredFrom = subject;
+  /** Restores a snapshot. The raft log continues. */
+  restore(source: Manifest): void {
+    this.replace(this.dataAt(source.raft_index), this.index);
     this.restoredAt = this.index;
-    this.restored = this.records;
+    this.lastRestore = { source };
   }
 
   /** Replaces all data, and continues the raft log at `index`. */

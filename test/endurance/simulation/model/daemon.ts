@@ -1,10 +1,13 @@
 // Runs the real daemon or watcher. Only time, Vault, the destinations and drills are simulated.
 
 import { join } from 'node:path';
+import { NO_LOG } from '../../../../src/base/log.ts';
 import type { Clock } from '../../../../src/base/time/clock.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
 import { HOUR_MS } from '../../../../src/base/units.ts';
 import type { Task } from '../../../../src/cluster/jobs/job.ts';
+import { runRetention } from '../../../../src/cluster/jobs/retention-job.ts';
+import { initialState, refreshState } from '../../../../src/cluster/state/refresh-state.ts';
 import { load } from '../../../../src/configuration/load.ts';
 import { DEFAULT_PARTS, type ReplaceableParts } from '../../../../src/daemon/cluster-runner.ts';
 import { type DaemonSignals, runDaemon } from '../../../../src/daemon/daemon.ts';
@@ -67,6 +70,7 @@ export function startSimulatedDaemon(
       isOurs: host.cloned === undefined,
       hasArchiveTier: () => cluster.archived.has(location),
       onManifest: (manifest) => observer.onSnapshot(host, destination, manifest),
+      onRetention: () => cluster.retainHistoryAt(host, destination).use(host.settings),
       onDelete: (name) => observer.onDelete(host, destination, name),
       isDead: () => isDead,
     };
@@ -89,14 +93,15 @@ export function startSimulatedDaemon(
   const onHangup: DaemonSignals['onHangup'] = (handler) => {
     reload = handler;
   };
+  const parts = partsOf(host, clock, accessTo, cluster, observer);
+  const drivers = simulatedDrivers(accessTo);
   const running = runDaemon(
     {
       host: system as never,
       path,
       isWatcher,
-      parts: partsOf(host, clock, accessTo, cluster, observer),
-      load: (running) =>
-        load({ path, env: {}, kinds: simulatedDrivers(accessTo), running, isForRuns: !isWatcher }),
+      parts,
+      load: (running) => load({ path, env: {}, kinds: drivers, running, isForRuns: !isWatcher }),
     },
     { stop: stop.signal, abort: abort.signal, onHangup },
   );
@@ -112,6 +117,18 @@ export function startSimulatedDaemon(
         () => undefined,
         (error: unknown) => error,
       );
+    },
+    /** Does what `vault-snapshotd prune --yes` does at one destination, beside the daemon. */
+    async prune(name: string): Promise<void> {
+      const { clusters } = await load({ path, env: {}, kinds: drivers });
+      const { cluster: opened, close } = parts.openCluster(clusters[0]!, {
+        host: system as never,
+        log: NO_LOG,
+      });
+      const state = await refreshState(opened, initialState(opened), abort.signal);
+      const destination = opened.destinations.find(({ storage }) => storage.name === name)!;
+      await runRetention(opened, destination, state, { isRetainConfirmed: true }, abort.signal);
+      await close();
     },
     /** Kills the daemon. From now on, it cannot change anything. */
     kill() {

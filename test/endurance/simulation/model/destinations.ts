@@ -3,17 +3,19 @@
 import type { ObjectKey } from '../../../../src/base/object-key.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
 import { DAY_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import type { Catalog } from '../../../../src/catalog/catalog.ts';
 import { defineKey, type KeyDefinitions } from '../../../../src/configuration/keys/key-definition.ts';
 import { SnapshotError, throwIfAborted } from '../../../../src/errors.ts';
 import type { Manifest } from '../../../../src/snapshot/manifest.ts';
 import type { Driver, DriverDefinition } from '../../../../src/storage/contract.ts';
 import type { Storage } from '../../../../src/storage/storage.ts';
+import { catalogIn } from './simulated-cluster.ts';
 import { STEP_MS } from './time.ts';
 
 interface StoredBytes {
   readonly bytes: Buffer;
   readonly modifiedAt: Date;
-  /** This is false if another program or a clone has stored the file. */
+  /** This is false if another program or a clone has stored the file, or if it is a safety snapshot. */
   readonly isOurs?: boolean;
 }
 
@@ -31,6 +33,8 @@ export interface DestinationAccess {
   hasArchiveTier(): boolean;
   /** Called when a manifest was stored, which makes its snapshot visible. */
   onManifest(manifest: Manifest): void;
+  /** Called when retention has stored a catalog. */
+  onRetention(): void;
   /** Called before a snapshot is deleted. */
   onDelete(name: string): void;
   /** Returns whether the process was killed. It then cannot change anything. */
@@ -82,8 +86,10 @@ function driverOf(where: string, destination: DestinationAccess): Driver {
       await applyFault(destination, signal);
       if (objects.has(key) && !replaces) throw new SnapshotError('storage_exists', 'exists already');
       const bytes = Buffer.concat(chunks);
+      const previousCatalog = isCatalog ? catalogIn(objects) : undefined;
       objects.set(key, { bytes, modifiedAt: new Date(), isOurs: destination.isOurs });
-      if (key.endsWith('.snap.json')) destination.onManifest(JSON.parse(`${bytes}`));
+      if (key.endsWith('.snap.json')) publish(JSON.parse(`${bytes}`), destination);
+      if (isCatalog && !isAcceptance(JSON.parse(`${bytes}`), previousCatalog)) destination.onRetention();
     },
     async *list(prefix, signal) {
       await applyFault(destination, signal);
@@ -113,6 +119,21 @@ function driverOf(where: string, destination: DestinationAccess): Driver {
     },
     close: () => undefined,
   };
+}
+
+/** Reports a new snapshot. A safety snapshot does not count for the schedule, and displaces no other one. */
+function publish(manifest: Manifest, destination: DestinationAccess): void {
+  const { objects } = destination;
+  const snapshot = objects.get(manifest.name);
+  if (snapshot && manifest.reason === 'before a restore')
+    objects.set(manifest.name, { ...snapshot, isOurs: false });
+  destination.onManifest(manifest);
+}
+
+/** Whether `accept` has stored this catalog. */
+function isAcceptance(catalog: Catalog, previous: Catalog | undefined): boolean {
+  const fields = ['missing_accepted_at', 'deletion_accepted_at'] as const;
+  return fields.some((field) => catalog[field] !== (previous?.[field] ?? null));
 }
 
 function isArchived({ modifiedAt }: StoredBytes, destination: DestinationAccess): boolean {

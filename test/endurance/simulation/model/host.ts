@@ -6,9 +6,9 @@ import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { VaultContents } from './contents.ts';
 import { type Observer, startSimulatedDaemon } from './daemon.ts';
 import type { Objects } from './destinations.ts';
+import { keptBy } from './retain.ts';
 import {
   catalogIn,
-  keptBy,
   type LostSnapshot,
   NODE_COUNT,
   type SimulatedBucket,
@@ -38,6 +38,8 @@ export class SimulatedHost {
   name: string;
   /** The settings of the running daemon. */
   settings: SimulationSettings;
+  /** A `retain` that replaces the cluster's, from the next start or reload on. */
+  wrongRetain: Pick<SimulationSettings, 'last' | 'daily'> | undefined;
   /** Whether the last reload had an invalid configuration. */
   isMistyped = false;
   /** When an invalid configuration was last corrected. */
@@ -128,6 +130,12 @@ export class SimulatedHost {
     return await this.#daemon?.call(command);
   }
 
+  /** Runs `vault-snapshotd prune --yes`, which applies this host's `retain` right away. */
+  async prune(destination: string): Promise<void> {
+    this.#cluster.retainHistoryAt(this, destination).use(this.settings, true);
+    await this.#daemon?.prune(destination);
+  }
+
   /** Whether nothing has disturbed its daemon for this long, including a new leader or configuration. */
   hasRunUndisturbed(ms: number, ...destinations: readonly string[]): boolean {
     const { leader } = this.#cluster;
@@ -157,14 +165,12 @@ export class SimulatedHost {
     return former;
   }
 
-  /**
-   * Returns a host with the same buckets, whose Vault is a cluster of its own. The rules only apply to what
-   * it deletes.
-   */
+  /** Returns a host with the same buckets, whose Vault is a cluster of its own. Its alerts are not checked. */
   clone(contents: VaultContents): SimulatedHost {
     const ignore = () => undefined;
+    const onSnapshot: Observer['onSnapshot'] = (...args) => this.#observer.onSnapshot(...args);
     const onDelete: Observer['onDelete'] = (...args) => this.#observer.onDelete(...args);
-    const observer = { onLine: ignore, onSnapshot: ignore, onDrill: ignore, onDelete };
+    const observer = { onLine: ignore, onSnapshot, onDrill: ignore, onDelete };
     return new SimulatedHost(NODE_COUNT + 1, this.#cluster, observer, this.#home, contents);
   }
 
@@ -174,6 +180,14 @@ export class SimulatedHost {
    */
   subjectOf(destination: string): string {
     return destination === 'disk' ? `disk${this.hostIndex}` : destination;
+  }
+
+  /**
+   * Returns a key for what is known about a destination: the name of a bucket, or the files of a disk, because
+   * a disk can leave the cluster and come back.
+   */
+  identityOf(destination: string): string | Objects {
+    return destination === 'disk' ? this.#disk : destination;
   }
 
   locationOf(destination: string): string {
@@ -196,6 +210,19 @@ export class SimulatedHost {
   }
 
   /**
+   * Whether this host must know of the last restore when it checks a new snapshot at this destination. That
+   * takes the snapshot that has recorded the restore, here or at another destination that works.
+   */
+  knowsRestoreAt(destination: string): boolean {
+    const { lastRestore } = this.#cluster.contents;
+    if (!lastRestore) return true;
+    const isWorking = (name: string) =>
+      this.#cluster.faultsWithin(HOUR_MS, this.subjectOf(name)).length === 0;
+    const visible = this.destinations.filter((name) => name === destination || isWorking(name));
+    return visible.some((name) => this.objectsAt(name).has(`manifests/${lastRestore.recordName}.json`));
+  }
+
+  /**
    * Returns the snapshots that this host should report as missing: it has seen them, and retention would keep
    * them. The result includes those that were missing during the last `windowMs`. If that is negative, it
    * only has the snapshots that must be reported.
@@ -205,13 +232,15 @@ export class SimulatedHost {
     const losses = this.#cluster.lost.get(subject) ?? [];
     const stillExpected = losses.filter(({ endMs }) => endMs > Date.now());
 
-    // A loss ends as soon as none of the recent `retain` settings would keep the snapshot.
+    // A loss ends as soon as none of the recent or recorded `retain` settings would keep the snapshot.
     const recentSettings = [this.settings, ...this.#cluster.settingsWithin(HOUR_MS)];
-    const keptNames = recentSettings.map((settings) =>
-      keptBy(settings, destination, [...this.snapshotsAt(destination), ...stillExpected]),
-    );
+    const history = this.#cluster.retainHistoryAt(this, destination);
+    const findKept = (settings: SimulationSettings) =>
+      keptBy(settings, destination, [...this.snapshotsAt(destination), ...stillExpected]);
     for (const loss of stillExpected) {
-      if (!keptNames.some((names) => names.has(loss.name))) loss.endMs = Date.now();
+      const keptNames = recentSettings.map(findKept);
+      const recordedNames = history.mayObey(this.settings).map(findKept);
+      if (![...keptNames, ...recordedNames].some((names) => names.has(loss.name))) loss.endMs = Date.now();
       loss.isCertain &&= keptNames.every((names) => names.has(loss.name));
     }
 
@@ -248,7 +277,7 @@ export class SimulatedHost {
   #configure(isMistyped = false): void {
     if (this.isMistyped) this.correctedMs = Date.now();
     this.isMistyped = isMistyped;
-    if (!isMistyped) this.settings = this.#cluster.settings;
+    if (!isMistyped) this.settings = { ...this.#cluster.settings, ...this.wrongRetain };
     const { everyHours, last, daily, buckets, name } = this.settings;
     const nodeSettings = {
       verify_schedule: '2d',

@@ -2,8 +2,8 @@
 // The daemons are the real code. Time, Vault and the destinations are simulated.
 //
 // - model/ has the simulated parts. simulated-cluster.ts is their shared state, host.ts and daemon.ts run a
-//   daemon, vault.ts and contents.ts play Vault, and destinations.ts plays the storage. time.ts is the clock,
-//   and uses timers.ts, same-thread.ts and replace.ts.
+//   daemon, vault.ts and contents.ts play Vault, and destinations.ts plays the storage. retain.ts says what
+//   `retain` keeps. time.ts is the clock, and uses timers.ts, same-thread.ts and replace.ts.
 // - events/ has what happens to the cluster: faults, attacks, and the ordinary work of operators.
 // - checks/ has the guarantees. A broken guarantee is called a violation.
 

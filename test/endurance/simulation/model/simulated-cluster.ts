@@ -10,6 +10,7 @@ import type { Manifest } from '../../../../src/snapshot/manifest.ts';
 import { VaultContents } from './contents.ts';
 import type { Objects } from './destinations.ts';
 import type { SimulatedHost } from './host.ts';
+import { RetainHistory } from './retain.ts';
 import { hoursAt, START_MS } from './time.ts';
 
 /** The number of Vault nodes. The watcher's host is not counted. */
@@ -77,7 +78,7 @@ export interface StoredSnapshot {
   readonly name: string;
   readonly takenMs: number;
   readonly storedMs: number;
-  /** Whether the daemons have stored it. */
+  /** Whether the cluster's daemons have stored it, and it is no safety snapshot. */
   readonly isOurs: boolean;
 }
 
@@ -119,6 +120,11 @@ export class SimulatedCluster {
   readonly violations = new Set<string>();
   /** The locations whose files move to an archive tier after a day. */
   readonly archived = new Set<string>();
+  /** Until when the snapshots around a restore are protected, by name. */
+  readonly protectedUntilMs = new Map<string, number>();
+  /** Whether a clone's daemon is running. */
+  hasClone = false;
+  readonly #retainHistories = new Map<string | Objects, RetainHistory>();
   readonly #buckets = new Map<string, Objects>();
   readonly #log: (text: string) => void;
   readonly #settings: { readonly settings: SimulationSettings; readonly fromMs: number }[] = [];
@@ -141,6 +147,14 @@ export class SimulatedCluster {
     const objects = this.#buckets.get(location) ?? new Map();
     this.#buckets.set(location, objects);
     return objects;
+  }
+
+  /** Returns the rules that were used at a host's destination. They move to another bucket with the catalog. */
+  retainHistoryAt(host: SimulatedHost, destination: string): RetainHistory {
+    const key = host.identityOf(destination);
+    const history = this.#retainHistories.get(key) ?? new RetainHistory(destination);
+    this.#retainHistories.set(key, history);
+    return history;
   }
 
   note(text: string): void {
@@ -170,9 +184,9 @@ export class SimulatedCluster {
       .map(({ settings }) => settings);
   }
 
-  /** The longest snapshot interval during the last `within_ms`. */
-  intervalMs(within_ms = 0): number {
-    return Math.max(...this.settingsWithin(within_ms).map(({ everyHours }) => everyHours)) * HOUR_MS;
+  /** The longest snapshot interval during the last `withinMs`. */
+  intervalMs(withinMs = 0): number {
+    return Math.max(...this.settingsWithin(withinMs).map(({ everyHours }) => everyHours)) * HOUR_MS;
   }
 
   /** Starts a fault that lasts for `ms`. */
@@ -255,41 +269,4 @@ export function simulatedSnapshotsIn(objects: Objects, needsManifest = true): re
     return isWhole ? [{ name, takenMs: Number(ms), storedMs: modifiedAt.getTime(), isOurs }] : [];
   });
   return snapshots.sort((a, b) => b.takenMs - a.takenMs);
-}
-
-/**
- * Returns the names of the snapshots that `retain` keeps. This is a second implementation, based on the
- * documentation.
- */
-export function keptBy(
-  { last, daily, everyHours, buckets }: SimulationSettings,
-  destination: string,
-  snapshots: readonly StoredSnapshot[],
-  nowMs = Date.now(),
-): ReadonlySet<string> {
-  const { retain } = buckets.find(({ name }) => name === destination) ?? {};
-  const latestFirst = snapshots.toSorted((a, b) => b.takenMs - a.takenMs || (a.name < b.name ? 1 : -1));
-  // Snapshots that arrive late don't replace others.
-  const storedPromptly = latestFirst.filter(({ takenMs, storedMs }) => storedMs - takenMs <= HOUR_MS);
-  const kept = [latestFirst, storedPromptly].flatMap((candidates) => {
-    if (retain === 'everything') return candidates;
-    if (retain) return selectWithin(candidates, retain.withinHours * HOUR_MS, everyHours * HOUR_MS, nowMs);
-    const days = [...Map.groupBy(candidates, ({ takenMs }) => Math.floor(takenMs / DAY_MS)).values()];
-    return [...candidates.slice(0, last), ...days.slice(0, daily).map(([latest]) => latest!)];
-  });
-  return new Set(kept.map(({ name }) => name));
-}
-
-/** Applies `retain.within`. A gap between two snapshots counts as one interval at most. */
-function selectWithin(
-  latestFirst: readonly StoredSnapshot[],
-  within_ms: number,
-  everyMs: number,
-  nowMs: number,
-): readonly StoredSnapshot[] {
-  let ageMs = 0;
-  return latestFirst.filter(({ takenMs }, index) => {
-    ageMs += Math.min(everyMs, (latestFirst[index - 1]?.takenMs ?? nowMs) - takenMs);
-    return ageMs <= within_ms;
-  });
 }

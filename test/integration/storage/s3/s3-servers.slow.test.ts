@@ -51,11 +51,14 @@ describe('on Garage', () => {
     expect(adaptations).toEqual(['the bucket is in the region "garage", using it instead of "us-east-1"']);
   });
 
-  it('reports a wrong secret key, and not the region or the checksum', async () => {
-    const { destination, cleanUp } = await newDestination({ secret_access_key: 'a'.repeat(64) });
+  it.each([
+    ['a wrong secret key', { secret_access_key: 'a'.repeat(64) }],
+    ['an unknown access key', { access_key_id: `GK${'a'.repeat(24)}` }],
+  ])('reports %s, and not the region or the checksum', async (_, credentials) => {
+    const { destination, cleanUp } = await newDestination(credentials);
     onTestFinished(async () => void (await cleanUp?.()));
     await expect(put(storageForTest(destination), 'snapshot')).rejects.toMatchObject({
-      code: 'storage_denied',
+      code: 'storage_login_failed',
     });
   });
 

@@ -72,6 +72,10 @@ it('verifies a snapshot in S3 with the watcher unit', async () => {
   await expect.poll(() => journalOf(unit)).toContain(`event=snapshot_verified destination=aws name=${name}`);
   expect(await system.must('systemctl', 'is-active', unit)).toBe('active\n');
   expect(await journalOf(unit)).not.toContain('no credentials for Vault');
+
+  await system.must('systemctl', 'reload', unit);
+  await writeAsRoot(config, JSON.stringify({ frequncy: '1h', aws_storage }));
+  expect((await system.run('systemctl', 'reload', unit)).code).not.toBe(0);
 });
 
 /** Stores a snapshot in a new bucket, from outside the booted system. `config` is also outside. */

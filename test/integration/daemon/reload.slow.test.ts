@@ -141,10 +141,12 @@ it.each(CHANGES)('forgets nothing and keeps working after a change of $what', as
   const { change, destinationName = 'a', otherTopics = [] } = testCase;
   const web = await WebReceiver.start();
   const mount = ok({ data: { type: 'kv', path: 'secret/', options: { version: '2' } } });
-  const vault = await startFakeLeader({
-    'sys/internal/ui/mounts/secret/check_timestamp': mount,
-    'secret/data/check_timestamp': ok({ data: {} }),
-  });
+  const secret = ok({ data: { data: {}, metadata: { created_time: '2026-01-01T00:00:00Z', version: 1 } } });
+  const canaryAnswers = ['', '-alive', '-latest', '-sequence'].flatMap((suffix) => [
+    [`sys/internal/ui/mounts/secret/check_timestamp${suffix}`, mount],
+    [`secret/data/check_timestamp${suffix}`, secret],
+  ]);
+  const vault = await startFakeLeader(Object.fromEntries(canaryAnswers));
   const notify = { webhook: `${web.address}/hook`, heartbeat: `${web.address}/ping` };
   const fixture = await createCliFixture({
     destinations: ['a', 'b'],
@@ -162,7 +164,9 @@ it.each(CHANGES)('forgets nothing and keeps working after a change of $what', as
   const countPings = () => web.lines.filter((line) => line.startsWith('POST /ping')).length;
   const takeSnapshot = async () => {
     const pingsBefore = countPings();
-    expect(await runJson(fixture, 'snapshot')).toMatchObject({ code: 0, problems: [] });
+    const { code, problems } = await runJson(fixture, 'snapshot');
+    expect(code).toBe(0);
+    expect(problems).toContainEqual(expect.objectContaining({ topic: 'missing' }));
     await until('the heartbeat', async () => countPings() > pingsBefore);
   };
 

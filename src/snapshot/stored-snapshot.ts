@@ -178,12 +178,16 @@ export function isSafetySnapshot({ manifest }: StoredSnapshot): boolean {
 }
 
 /** Returns the snapshots with which `restore` has recorded that it succeeded, latest first. */
-export function findRestores(snapshots: readonly StoredSnapshot[], now: Date): readonly StoredSnapshot[] {
+export function findRestores(
+  listings: readonly { readonly snapshots: readonly StoredSnapshot[] }[],
+  now: Date,
+): readonly StoredSnapshot[] {
   const isRecord = (snapshot: StoredSnapshot) =>
     snapshot.manifest?.reason === 'after a restore' &&
     snapshot.state === 'verified' &&
     !isInFuture(snapshot, now);
-  return snapshots.filter(isRecord).sort((a, b) => (a.name < b.name ? 1 : -1));
+  const records = listings.flatMap(({ snapshots }) => snapshots.filter(isRecord));
+  return records.sort((a, b) => (a.name < b.name ? 1 : -1));
 }
 
 /**

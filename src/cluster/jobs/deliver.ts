@@ -19,7 +19,8 @@ import { storeSnapshot } from '../../storage/snapshots/store-snapshot.ts';
 import type { Storage } from '../../storage/storage.ts';
 import type { StoreResult } from '../../storage/store.ts';
 import type { Cluster, Destination } from '../cluster.ts';
-import type { Task } from './job.ts';
+import { type StepField, withStepResult } from '../state/record.ts';
+import { logIfBug, type Task } from './job.ts';
 
 /** A run of the snapshot job. */
 export interface SnapshotRun extends Task {
@@ -83,7 +84,8 @@ export async function deliver(
     let aliasError: SnapshotError | undefined;
     if (isFitForAlias(manifest)) {
       aliasError = await updateAlias(run, destination, snapshot, stored);
-      run.reportAlias(name, aliasError);
+      if (aliasError) logIfBug(log.child({ job: 'snapshot' }), aliasError);
+      recordStep(run, name, 'alias_failure', aliasError);
     }
     // Report the end only now, after the alias is updated. The next run cannot begin at this destination
     // before the report, so this run never overwrites the alias after a newer snapshot has been copied to it.
@@ -106,6 +108,16 @@ export async function deliver(
   }
 }
 
+function recordStep(
+  run: SnapshotRun,
+  name: string,
+  field: StepField,
+  error: SnapshotError | undefined,
+): void {
+  const now = run.cluster.clock.now();
+  run.record(name, (state) => withStepResult(state, field, error, now));
+}
+
 /**
  * Asks the storage service whether the snapshot has its object lock and encryption key, and reports the
  * result. Never rejects, because the snapshot is stored in any case.
@@ -120,7 +132,7 @@ async function checkProtection(
   try {
     const protection = await storage.protection(run.signal);
     const error = protection && (await findMissingSafeguard(protection, key, new Date(taken_at), run.signal));
-    run.reportProtection(storage.name, error);
+    recordStep(run, storage.name, 'protection_failure', error);
     if (error)
       log.error({ event: 'snapshot_unprotected', key, err: error }, 'snapshot stored, but not protected');
     return error;
@@ -128,7 +140,7 @@ async function checkProtection(
     const error = toSnapshotError(thrown);
     // Without read permission, no run can check the protection, so an open alert about missing protection
     // would stay forever. Resolve that alert now. After any other error, the next run checks again.
-    if (error.code === 'storage_denied') run.reportProtection(storage.name, undefined);
+    if (error.code === 'storage_denied') recordStep(run, storage.name, 'protection_failure', undefined);
     else
       log.warn(
         { event: 'protection_not_checked', key, err: error },

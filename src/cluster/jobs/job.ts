@@ -19,7 +19,6 @@
 import type { Log } from '../../base/log.ts';
 import { backoffMs, intervalMs, nextTime, type ScheduleRule } from '../../base/time/schedule.ts';
 import { MINUTE_MS } from '../../base/units.ts';
-import type { Catalog } from '../../catalog/catalog.ts';
 import { meaningOf, type SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import type { KeepRequest, Manifest } from '../../snapshot/manifest.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
@@ -91,29 +90,10 @@ export interface Task {
   report(destination: string, error: SnapshotError | undefined): void;
   /** Reports that a snapshot is stored at a destination, although the run has not ended there yet. */
   reportStored(destination: string, snapshot: StoredSnapshot): void;
-  /**
-   * Reports that the extra copy of the latest snapshot (the setting `latest_alias`) was updated at a
-   * destination, or why the update has failed.
-   */
-  reportAlias(destination: string, error: SnapshotError | undefined): void;
-  /**
-   * Reports whether a new snapshot has its object lock and its encryption key. The error says what is
-   * missing.
-   */
-  reportProtection(destination: string, error: SnapshotError | undefined): void;
+  /** Records any other fact about a destination, usually with a function from `state/record.ts`. */
+  record(destination: string, change: (state: DestinationState) => DestinationState): void;
   /** Reports that the canary or a secret next to it was written, or why that has failed. */
   reportCanary(step: CanaryStep, error: SnapshotError | undefined): void;
-  /** Reports whether the run had to skip a snapshot at a destination, because it is in an archive tier. */
-  reportArchived(destination: string, isArchived: boolean): void;
-  /** Reports that a new catalog is stored at a destination. */
-  reportCatalog(destination: string, catalog: Catalog): void;
-  /**
-   * Reports that these snapshots are deleted on purpose, so that this node does not report them as missing.
-   * It is used if the node cannot record that in the catalog, the stored list of expected snapshots.
-   */
-  reportDropped(destination: string, names: readonly string[]): void;
-  /** Reports whether the space of deleted snapshots still has to be freed at a destination. */
-  reportNeedsReclaim(destination: string, needsReclaim: boolean): void;
   /** Reports a failure at a destination that the run is going to retry. */
   reportRetry(destination: string, error: SnapshotError): void;
   readonly signal: AbortSignal;

@@ -21,6 +21,7 @@ import { findRestores } from '../../snapshot/stored-snapshot.ts';
 import type { Storage } from '../../storage/storage.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
+import { withCatalog, withoutFiles } from '../state/record.ts';
 import { deleteSnapshots, type PlannedPrune, type RetentionResult } from './delete-snapshots.ts';
 import { forEachDestination, type Job, type Task } from './job.ts';
 
@@ -49,7 +50,7 @@ export function retentionJob(cluster: Cluster): Job {
         // it, because with `--once` there is no later run. A failed listing is reported anyway.
         if (!listed_at && !(await cluster.listings.get(name))) return;
         const log = cluster.log.child({ destination: name });
-        const running = runRetention(cluster, destination, state, { reporter: task }, signal);
+        const running = runRetention(cluster, destination, state, { record: task.record }, signal);
         const { removed, error, pauseReason } = await running.catch((thrown: unknown) => {
           // This program replaces Lucretius's snapshot agent. The message keeps that agent's wording, because
           // users search their logs for it.
@@ -83,7 +84,7 @@ async function reclaim(storage: Storage, remainingMs: number, log: Log, task: Ta
     'free the space yourself with "restic prune", or with "rustic prune" if the daemon uses rustic';
   const timeoutError = () =>
     new SnapshotError('storage_unavailable', `${storage.name}: timed out`, { advice });
-  task.reportNeedsReclaim(storage.name, true);
+  task.record(storage.name, (state) => ({ ...state, needs_reclaim: true }));
   try {
     await withTimeout(task.signal, remainingMs, timeoutError, (signal) => storage.reclaim(signal));
   } catch (thrown) {
@@ -91,7 +92,7 @@ async function reclaim(storage: Storage, remainingMs: number, log: Log, task: Ta
     log.warn({ event: 'prune_failed', err: error }, 'cannot free the space of deleted snapshots');
     throw explainReclaimError(storage, error);
   }
-  task.reportNeedsReclaim(storage.name, false);
+  task.record(storage.name, (state) => ({ ...state, needs_reclaim: false }));
 }
 
 /** Names the step in the error, because the program's own message rarely does. */
@@ -102,14 +103,14 @@ export function explainReclaimError({ name }: Storage, error: SnapshotError): Sn
 
 interface RetentionOptions {
   /** Tells this node which snapshots are deleted on purpose, so that it does not report them as missing. */
-  readonly reporter?: Pick<Task, 'reportCatalog' | 'reportDropped'>;
+  readonly record?: Task['record'];
   /** Whether an operator has confirmed that this node's `retain` replaces the recorded rule right away. */
   readonly isRetainConfirmed?: boolean;
 }
 
 /**
- * Updates the catalog and deletes old snapshots. Rejects if the catalog cannot be stored. Without a
- * `reporter`, it also rejects if the catalog cannot be read, because then nobody would remember that the
+ * Updates the catalog and deletes old snapshots. Rejects if the catalog cannot be stored. Without
+ * `record`, it also rejects if the catalog cannot be read, because then nobody would remember that the
  * snapshots were deleted on purpose.
  */
 export async function runRetention(
@@ -120,24 +121,19 @@ export async function runRetention(
   signal: AbortSignal,
 ): Promise<RetentionResult> {
   const { storage } = destination;
-  const { reporter } = options;
+  const { record } = options;
   const store = async (catalog: Catalog, planned: PlannedPrune) => {
-    const stored = await storeCatalog(
-      destination,
-      catalog,
-      planned.inventory.catalogs,
-      cluster.clock.now(),
-      signal,
-    );
-    reporter?.reportCatalog(storage.name, stored);
-    logExtraRetention(cluster.log, stored, planned);
+    const { catalogs } = planned.inventory;
+    const stored = await storeCatalog(destination, catalog, catalogs, cluster.clock.now(), signal);
+    record?.(storage.name, (known) => withCatalog(known, stored));
+    logExtraRetention(cluster.log.child({ destination: storage.name }), stored, planned);
   };
   return await retryOnConflict(async () => {
     const planned = await planPrune(cluster, destination, state, options, signal);
     const { catalog, plan, dropped, inventory } = planned;
     if (inventory.readError) {
-      if (!reporter) throw inventory.readError;
-      reporter.reportDropped(storage.name, dropped);
+      if (!record) throw inventory.readError;
+      record(storage.name, (known) => withoutFiles(known, dropped));
     }
     try {
       if (catalog && destination.staticName === undefined) await store(catalog, planned);
@@ -146,7 +142,7 @@ export async function runRetention(
       // The destination is full, so make room for the catalog by deleting first.
       const result = await deleteSnapshots(cluster, destination, planned, signal);
       // The catalog might still not fit. At least this node then knows that these snapshots are not missing.
-      reporter?.reportDropped(storage.name, result.removed);
+      record?.(storage.name, (known) => withoutFiles(known, result.removed));
       await store(catalog, planned);
       return result;
     }
@@ -170,34 +166,23 @@ async function isFull(storage: Storage, error: unknown, signal: AbortSignal): Pr
 /** Logs the findings that make retention keep more snapshots than usual, but cause no alert. */
 function logExtraRetention(
   log: Log,
-  { destination, breaks, lower_retain }: Catalog,
+  { breaks, lower_retain }: Catalog,
   { inventory, notCompared }: PlannedPrune,
 ): void {
   const { catalog: previous } = inventory.memory;
   if (lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at) {
     const { retain, applies_at } = lower_retain;
     const advice = 'to apply it now, run "vault-snapshotd prune"';
-    const fields = {
-      event: 'retain_lowered',
-      destination,
-      retain: describePolicy(retain),
-      applies_at,
-      advice,
-    };
+    const fields = { event: 'retain_lowered', retain: describePolicy(retain), applies_at, advice };
     log.info(fields, '"retain" keeps less than before, so it applies in two days');
   }
   const earlierBreaks = new Set(previous?.breaks.map(({ name }) => name));
   for (const newBreak of breaks.filter(({ name }) => !earlierBreaks.has(name))) {
-    const fields = {
-      event: 'history_changed',
-      destination,
-      name: newBreak.name,
-      reason: describeBreak(newBreak),
-    };
+    const fields = { event: 'history_changed', name: newBreak.name, reason: describeBreak(newBreak) };
     log.warn(fields, 'break in the history; keeping the earlier snapshots for two days');
   }
   if (notCompared) {
-    const fields = { event: 'records_not_compared', destination, name: notCompared };
+    const fields = { event: 'records_not_compared', name: notCompared };
     log.warn(fields, 'cannot check for a mass deletion; keeping the earlier snapshot for a week');
   }
 }
@@ -236,19 +221,13 @@ export async function planPrune(
     missingAt: new Map(
       destinations.flatMap((candidate) => candidate.missing.map((file) => [file, candidate.name])),
     ),
-    restores: findRestores(
-      [inventory, ...destinations].flatMap(({ snapshots }) => snapshots),
-      now,
-    ),
+    restores: findRestores([inventory, ...destinations], now),
     ignoredEngines: cluster.ignoredEngines,
     lastAcceptedAt: destinations
       .flatMap(({ catalog }) => catalog?.deletion_accepted_at ?? [])
       .sort()
       .at(-1),
   };
-  return {
-    ...(await planCatalogUpdate(destination, inventory, context, signal)),
-    inventory,
-    isRetainConfirmed,
-  };
+  const update = await planCatalogUpdate(destination, inventory, context, signal);
+  return { ...update, inventory, isRetainConfirmed };
 }

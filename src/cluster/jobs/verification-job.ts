@@ -159,7 +159,7 @@ function skippingArchived(
       log.info(fields, 'cannot verify snapshots that are in an archive tier');
       hasSkipped = true;
     }
-    task.reportArchived(destination.storage.name, hasSkipped);
+    task.record(destination.storage.name, (state) => ({ ...state, skipped_archived: hasSkipped }));
     return result;
   };
 }

@@ -54,28 +54,16 @@ export function withUpload(destination: DestinationState, snapshot: StoredSnapsh
   };
 }
 
-/**
- * Records that this node has updated the extra copy of the latest snapshot (the setting `latest_alias`), or
- * why the update has failed.
- */
-export function withAliasResult(
-  destination: DestinationState,
-  error: SnapshotError | undefined,
-  now: Date,
-): DestinationState {
-  return { ...destination, alias_failure: error && toFailure(error, now, destination.alias_failure) };
-}
+export type StepField = 'alias_failure' | 'protection_failure';
 
-/** Records whether a new snapshot has the configured object lock and encryption key. */
-export function withProtectionResult(
+/** Records the result of a step after an upload: updating the alias, or checking the lock and the key. */
+export function withStepResult(
   destination: DestinationState,
+  field: StepField,
   error: SnapshotError | undefined,
   now: Date,
 ): DestinationState {
-  return {
-    ...destination,
-    protection_failure: error && toFailure(error, now, destination.protection_failure),
-  };
+  return { ...destination, [field]: error && toFailure(error, now, destination[field]) };
 }
 
 /** Records the result of writing the canary, or one of the secrets next to it. */

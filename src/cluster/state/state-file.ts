@@ -10,7 +10,7 @@ import {
   toTime,
   withLocations,
 } from './cluster-state.ts';
-import { withAliasResult } from './record.ts';
+import { withStepResult } from './record.ts';
 import { initialState } from './refresh-state.ts';
 import type { SavedFile } from './saved-file.ts';
 
@@ -130,7 +130,7 @@ function withInterruptedAliases(
     if (alias === undefined) return destination;
     const message = `the alias ${alias} might be outdated, because the daemon was killed during a snapshot`;
     const error = new SnapshotError('failed', message, { advice: 'run "vault-snapshotd snapshot"' });
-    return withAliasResult(destination, error, cluster.clock.now());
+    return withStepResult(destination, 'alias_failure', error, cluster.clock.now());
   });
 }
 

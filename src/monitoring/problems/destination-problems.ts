@@ -241,9 +241,6 @@ function explainUnknownPaths(losses: readonly Loss[]): string {
 
 /** Returns when `restore` last rolled the cluster back, if that was after all of these mass deletions. */
 function findRestoreAfter(losses: readonly Loss[], { destinations, at }: ClusterState): Date | undefined {
-  const [restore] = findRestores(
-    destinations.flatMap(({ snapshots }) => snapshots),
-    new Date(at),
-  );
+  const [restore] = findRestores(destinations, new Date(at));
   return restore && losses.every(({ name }) => name < restore.name) ? new Date(restore.taken_at) : undefined;
 }

@@ -99,7 +99,8 @@ export function findSignOfClone(
   const compared = listed.filter(
     (snapshot) => new Date(snapshot.taken_at) <= takenAt && !isTooOldToCompare(snapshot, takenAt),
   );
-  const context = { now: takenAt, restores: findRestores(compared, takenAt), isNew: () => true };
+  const restores = findRestores([{ snapshots: compared }], takenAt);
+  const context = { now: takenAt, restores, isNew: () => true };
   const latestBreak = findBreaks(compared, [], context).at(-1);
   if (!latestBreak) return undefined;
   const fact = describeBreak(latestBreak);

@@ -71,7 +71,10 @@ function replayHistory(history: readonly SnapshotSpec[], restoreHours: readonly 
   for (const snapshot of history.map(toSnapshot)) {
     latestFirst = [snapshot, ...latestFirst].sort((a, b) => (a.name < b.name ? 1 : -1));
     const now = new Date(snapshot.stored_at);
-    const restores = findRestores([...latestFirst, ...restoreHours.map(restoreAt)], now);
+    const restores = findRestores(
+      [{ snapshots: latestFirst }, { snapshots: restoreHours.map(restoreAt) }],
+      now,
+    );
     const isNew = (name: string) => name === snapshot.name;
     breaks = findBreaks(latestFirst, breaks, { now, restores, isNew });
   }

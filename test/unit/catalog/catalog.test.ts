@@ -9,7 +9,9 @@ import { baseName } from '../../../src/base/object-key.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import type { Catalog } from '../../../src/catalog/catalog.ts';
 import type { Destination } from '../../../src/cluster/cluster.ts';
+import type { Task } from '../../../src/cluster/jobs/job.ts';
 import { planPrune, runRetention } from '../../../src/cluster/jobs/retention-job.ts';
+import type { DestinationState } from '../../../src/cluster/state/cluster-state.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { describeExtraRetention } from '../../../src/monitoring/problems/notes.ts';
@@ -117,18 +119,12 @@ async function runDaemons(fixtures: readonly ClusterFixture[], ms: number): Prom
 
 /** Runs `prune` on a node, and returns the catalog that it has stored. */
 async function prune({ cluster, state }: ClusterFixture): Promise<Catalog | undefined> {
-  let stored: Catalog | undefined;
-  const reportCatalog = (_: string, catalog: Catalog) => {
-    stored = catalog;
+  let recorded: DestinationState | undefined;
+  const record: Task['record'] = (_, change) => {
+    recorded = change({ ...state.destinations[0]!, catalog: undefined });
   };
-  await runRetention(
-    cluster,
-    cluster.destinations[0]!,
-    state,
-    { reporter: { reportCatalog, reportDropped: () => undefined } },
-    NEVER_ABORTED,
-  );
-  return stored;
+  await runRetention(cluster, cluster.destinations[0]!, state, { record }, NEVER_ABORTED);
+  return recorded?.catalog;
 }
 
 /** Returns the sorted topics of the problems that a node reports. */

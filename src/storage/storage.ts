@@ -18,8 +18,9 @@ import {
   unlessAborted,
   withTimeout,
 } from '../base/async/timeout.ts';
+import { toNote } from '../base/note.ts';
 import { type KeyPrefix, listedKey, type ObjectKey } from '../base/object-key.ts';
-import { hasCode, ignoreCodes, SnapshotError, throwIfAborted } from '../errors.ts';
+import { hasCode, ignoreCodes, SnapshotError, throwIfAborted, toExpectedError } from '../errors.ts';
 import type { GrowingFile } from '../snapshot/receive.ts';
 import type {
   Checksum,
@@ -253,7 +254,12 @@ export class Storage {
   /** Frees the space of deleted objects. That can take hours, so it has no timeout. */
   async reclaim(signal: AbortSignal): Promise<void> {
     const reclaim = async (driver: Driver, callSignal: AbortSignal) => driver.reclaim?.(callSignal);
-    await this.#call('', signal, reclaim, Number.POSITIVE_INFINITY);
+    await this.#call('', signal, reclaim, Number.POSITIVE_INFINITY).catch((thrown: unknown) => {
+      // The program's own message rarely names this step.
+      const error = toExpectedError(thrown, signal);
+      const cause = toNote(this.name, error).message;
+      throw error.reworded({ message: `${this.name}: pruning the repository has failed: ${cause}` });
+    });
   }
 
   close(): void {

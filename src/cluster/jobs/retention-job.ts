@@ -8,7 +8,6 @@
 
 import { withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
-import { toNote } from '../../base/note.ts';
 import { intervalMs } from '../../base/time/schedule.ts';
 import { describeBreak } from '../../catalog/breaks.ts';
 import type { Catalog } from '../../catalog/catalog.ts';
@@ -82,23 +81,17 @@ export function retentionJob(cluster: Cluster): Job {
 async function reclaim(storage: Storage, remainingMs: number, log: Log, task: Task): Promise<void> {
   const advice =
     'free the space yourself with "restic prune", or with "rustic prune" if the daemon uses rustic';
-  const timeoutError = () =>
-    new SnapshotError('storage_unavailable', `${storage.name}: timed out`, { advice });
+  const message = `${storage.name}: pruning the repository has failed: timed out`;
+  const timeoutError = () => new SnapshotError('storage_unavailable', message, { advice });
   task.record(storage.name, (state) => ({ ...state, needs_reclaim: true }));
   try {
     await withTimeout(task.signal, remainingMs, timeoutError, (signal) => storage.reclaim(signal));
   } catch (thrown) {
     const error = toExpectedError(thrown, task.signal);
     log.warn({ event: 'prune_failed', err: error }, 'cannot free the space of deleted snapshots');
-    throw explainReclaimError(storage, error);
+    throw error;
   }
   task.record(storage.name, (state) => ({ ...state, needs_reclaim: false }));
-}
-
-/** Names the step in the error, because the program's own message rarely does. */
-export function explainReclaimError({ name }: Storage, error: SnapshotError): SnapshotError {
-  const cause = toNote(name, error).message;
-  return error.reworded({ message: `${name}: pruning the repository has failed: ${cause}` });
 }
 
 interface RetentionOptions {

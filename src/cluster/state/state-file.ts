@@ -71,14 +71,8 @@ export function openStateFile(cluster: Cluster, fingerprint: string, file: Saved
       return state;
     },
     async save(state: ClusterState): Promise<void> {
-      const locations = locationsOf(cluster);
-      await file.save({
-        format: FORMAT,
-        version: VERSION,
-        fingerprint,
-        at: locations,
-        state: toSavedState(state),
-      });
+      const header = { format: FORMAT, version: VERSION, fingerprint, at: locationsOf(cluster) };
+      await file.save({ ...header, state: toSavedState(state) });
     },
   };
 }

@@ -412,10 +412,13 @@ describe('a failure during retention', () => {
   it('stays a problem until the space is freed, even in runs that delete nothing, and after a restart', async () => {
     const clock = new FakeClock();
     let reclaimError: SnapshotError | undefined = DENIED;
-    const storage = Object.assign(new MemoryStorage({ name: 'restic', now: () => clock.now() }), {
-      reclaim: async () => {
-        if (reclaimError) throw reclaimError;
-      },
+    const reclaim = async () => {
+      if (reclaimError) throw reclaimError;
+    };
+    const storage = new MemoryStorage({
+      name: 'restic',
+      now: () => clock.now(),
+      wrap: (driver) => ({ ...driver, reclaim }),
     });
     const fixture = await createClusterFixture([destinationOf(storage, keepLast(1))], { clock });
     const problems = () => findProblems(fixture.state, clock.now()).map(({ message }) => message);

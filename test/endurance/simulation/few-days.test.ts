@@ -54,11 +54,7 @@ it.each([
   { what: 'nothing but the canary', clone: 'same higher', seed: 4 },
 ])('reports a clone that is recognized by $what, and loses no snapshot to it', async ({ clone, seed }) => {
   // The clone has its own `retain`, which keeps one snapshot.
-  const events = [
-    `6.5 clone ${clone} 1`,
-    '11 accept near 1 missing+mass-deletion',
-    '12.5 accept near 1 clone',
-  ];
+  const events = [`6.5 clone ${clone} 1`, '11 accept near 1 missing+mass-deletion'];
   expect(await simulate({ life: 'faulty', days: 0.6, seed, events })).toEqual([]);
 });
 

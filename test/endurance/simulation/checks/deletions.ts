@@ -51,7 +51,10 @@ export class Deletions {
       catalogIn(objects)?.breaks.some((later) => later.name > name);
     const mustCompare = isRecord
       ? source.filter((manifest) => !isBeforeBreak(manifest))
-      : sinceRecord.filter((manifest) => manifest === recent[0] || isLater(manifest, cloneAcceptedMs));
+      : sinceRecord
+          // Nobody can know whether a deletion was before or after `accept`.
+          .filter((manifest) => isLater(manifest, acceptedMs))
+          .filter((manifest) => manifest === recent[0] || isLater(manifest, cloneAcceptedMs));
 
     for (const [engine, count] of Object.entries(contents.recordsAt(snapshot.raft_index))) {
       const countIn = (manifest: Manifest) => contents.recordsAt(manifest.raft_index)[engine]!;
@@ -63,11 +66,8 @@ export class Deletions {
 
       if (!comparable.some(hasMore)) continue;
 
-      // Retention can have deleted some of the earlier snapshots, and nobody can know whether a deletion was
-      // before or after `accept`.
-      const certain = mustCompare.filter(
-        (manifest) => hasMore(manifest) && objects.has(manifest.name) && isLater(manifest, acceptedMs),
-      );
+      // Retention can have deleted some of the earlier snapshots.
+      const certain = mustCompare.filter((manifest) => hasMore(manifest) && objects.has(manifest.name));
       const maxRecords = Math.max(...certain.map(countIn));
       const names = certain.filter((manifest) => countIn(manifest) === maxRecords).map(({ name }) => name);
       const isAlreadyHeld = this.#cluster

@@ -107,6 +107,11 @@ export async function runClone(
   await host.stop();
   cluster.hasClone = false;
   for (const bucket of buckets) cluster.break(`clone ${bucket}`, 'certain', Number.POSITIVE_INFINITY);
+  // Retention is paused until someone accepts the clone, and a long pause would hide mistakes in retention.
+  await pause(2 * HOUR_MS, NEVER_ABORTED);
+  for (const bucket of buckets)
+    if (!cluster.hasClone && leaderHost.destinations.includes(bucket))
+      await accept('clone', bucket, 1, cluster);
 }
 
 /** Deletes all records of restore drills. */

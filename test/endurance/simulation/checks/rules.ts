@@ -54,13 +54,18 @@ export class Rules implements Observer {
   onLine(host: SimulatedHost, line: SimulatedLogLine): void {
     if (this.#isVerbose) this.#cluster.note(`    ${host.name} ${JSON.stringify(line)}`);
     if (!this.#cluster.shape.isOrdinary) this.#alerts.onLine(host, line);
-    else if (line.event === 'problem' && !this.#cluster.faultOf(`${line.topic} ${line.destination}`))
+    else if (line.event === 'problem' && !this.#isExpected(line))
       this.#cluster.violate(`${host.name} sends an alert in ordinary life: ${line.message}`);
     // If a schema rejected what the daemon has saved, the node would forget its snapshots and alerts.
     if (line.event === 'state_not_loaded')
       this.#cluster.violate(`${host.name} cannot load its own state: ${line.error}`);
     if (line.event === 'snapshot_verified' && !host.isWatcher)
       this.#verifiedMs.set(host.subjectOf(line.destination ?? ''), Date.now());
+  }
+
+  /** Whether an ordinary event is documented to cause this alert. A host takes a while to notice its end. */
+  #isExpected({ topic, destination }: SimulatedLogLine): boolean {
+    return this.#cluster.faultsWithin(3 * STEP_MS, `${topic} ${destination}`).length > 0;
   }
 
   onSnapshot(host: SimulatedHost, destination: string, manifest: Manifest): void {

@@ -9,7 +9,6 @@ it('protects three nodes through two days of faults, restarts and reloads', asyn
 });
 
 it('sends no alert in four days of ordinary life', async () => {
-  // The lower `retain` from the tenth hour applies at `far` two days later.
   const events = [
     '1 preview pr 30 5',
     '1 preview scratch 0 5',
@@ -61,6 +60,11 @@ it.each([
 it('loses no snapshot to a misconfigured node, or to a typo in "retain" that is corrected', async () => {
   const events = ['4.5 lower 1 240', '5 lead 1', '9 lower all 120'];
   expect(await simulate({ life: 'faulty', days: 0.55, seed: 1, events })).toEqual([]);
+});
+
+it('applies a lower "retain" after two days, and not earlier', async () => {
+  const events = ['0.5 configure 2 1 0 near'];
+  expect(await simulate({ life: 'ordinary', days: 2.45, seed: 3, events })).toEqual([]);
 });
 
 it('reports the mass deletions around restores that are refused, applied and killed', async () => {

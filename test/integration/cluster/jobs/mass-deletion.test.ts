@@ -203,6 +203,20 @@ describe('the last snapshot before a mass deletion', () => {
     expect(lossesIn(fixture)).toEqual([]);
   });
 
+  it('is still looked for in those snapshots at a destination where nothing was accepted', async () => {
+    const clock = new FakeClock();
+    const storages = ['aws', 'other'].map((name) => new MemoryStorage({ name, now: () => clock.now() }));
+    const destinations = storages.map((storage) => destinationOf(storage));
+    const fixture = await createClusterFixture(destinations, { clock });
+    await takeHourly(fixture, [archiveWith(100, 100), archiveWith(3, 100)]);
+    const { loop, stop } = startLoopWithRetention(fixture);
+    await clock.advance(MINUTE_MS);
+    await loop.accept('aws', { what: 'mass-deletion', confirm: 'all' });
+    await stop();
+    await takeHourly(fixture, [archiveWith(3, 60), archiveWith(3, 40)]);
+    expect(lossesIn(fixture)).toEqual([`13:00 ${OTHER_MOUNT} 100 > 40`, `12:00 ${MOUNT} 100 > 3`]);
+  });
+
   it.each([
     { what: 'is not looked for across a restore', restored: 30, isRecorded: true, losses: [] },
     {

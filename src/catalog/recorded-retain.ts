@@ -1,6 +1,7 @@
 // The catalog records the setting `retain`, and retention applies that record instead of the node's own
 // setting. A rule that keeps more is recorded at once. A rule that keeps less has to be in use for two days,
-// without any other rule in between. So a clone, a typo or one misconfigured node cannot shorten the history.
+// without any other rule in between. That leaves time to correct a typo, and for the other nodes to contradict
+// a clone or a misconfigured leader.
 
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';

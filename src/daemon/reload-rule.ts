@@ -14,11 +14,14 @@ export function findReloadErrors(
   next: ConfiguredClusters,
   current: ConfiguredClusters,
 ): ConfiguredClusters['refused'] {
-  const currentWarnings = current.clusters.flatMap(({ warnings }) => warnings);
-  const tolerated = new Set(currentWarnings.map(({ message, fact = message }) => fact));
-
   const errors = [...next.refused];
   for (const { key, source, warnings } of next.clusters) {
+    // A new cluster inherits the warnings about the settings that all clusters share.
+    const same = current.clusters.filter((cluster) => cluster.key === key);
+    const currentWarnings = (same.length > 0 ? same : current.clusters).flatMap(
+      (cluster) => cluster.warnings,
+    );
+    const tolerated = new Set(currentWarnings.map(({ message, fact = message }) => fact));
     const added = warnings.filter(({ code, message, fact = message }) => code && !tolerated.has(fact));
     // The fix for an invalid frequency describes the default interval, which a rejected reload does not use.
     const lines = added.map(({ message, fix, isInvalidFrequency }) =>

@@ -4,6 +4,7 @@
 //
 // - `snapshot-job.ts` takes a snapshot, with the steps in `prepare.ts`, `sequence.ts` and `deliver.ts`.
 // - `retention-job.ts` decides which old snapshots to delete, and `delete-snapshots.ts` deletes them.
+// - `retain-check-job.ts` lets a standby contradict a `retain` that keeps less than its own.
 // - `verification-job.ts` reads stored snapshots again to find damage.
 // - `cleanup-job.ts` removes what killed processes have left behind.
 //

@@ -4,7 +4,9 @@ import { describe, expect } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
+import { startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
+import { STANDBY_RESPONSES } from '../../support/fixtures/vault-client-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
 
 const { vault } = await sharedVault();
@@ -77,6 +79,26 @@ describe.concurrent('"retain"', () => {
     misconfigured.clock.offsetMs = 0;
     await misconfigured.takeSnapshot();
 
+    expect(await directory.snapshots()).toHaveLength(3);
+  });
+
+  itConcurrent('does not apply if it keeps less on the leader, and a standby contradicts it', async () => {
+    const { directory, host, names } = await createFixture();
+    const { cluster_id: id } = await directory.readRecord(`${names[0]}.json`);
+    const { address: addr } = await startFakeLeader(STANDBY_RESPONSES);
+    const standby = await ProgramHost.create(vault, {
+      ...directory.settings(),
+      retain: 3,
+      addr,
+      cluster: { id },
+    });
+    await host.configure({ retain: 1 });
+    await host.takeSnapshot();
+
+    expect((await standby.run('--once')).stderr).toContain('"event":"retain_differs"');
+
+    host.clock.offsetMs = 0;
+    await host.takeSnapshot();
     expect(await directory.snapshots()).toHaveLength(3);
   });
 });

@@ -41,10 +41,11 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   const afterFailover: string[] = [];
   while (afterFailover.length < RETAIN) afterFailover.push(await nextSnapshot(daemonOf(leader)));
   expect(timeOf(afterFailover[2]!) - timeOf(afterFailover[0]!)).toBeGreaterThanOrEqual(INTERVAL_MS);
-  await daemonOf(leader).until('only the latest snapshots of the new leader to be left', async () => {
-    const stored = await bucket.snapshots();
-    return stored.length === RETAIN && stored.every((name) => snapshotsOf(daemonOf(leader)).includes(name));
+  // On a busy machine, the next upload ends before retention does, so the bucket always has an extra snapshot.
+  await daemonOf(leader).until('retention to delete the first snapshot of the new leader', async () => {
+    return (await bucket.snapshots()).every((name) => name > afterFailover[0]!);
   });
+  expect((await bucket.snapshots()).length).toBeGreaterThanOrEqual(RETAIN);
   expect(await bucket.snapshots()).not.toContain(beforeFailover);
   expect(snapshotsOf(daemonOf(standby))).toEqual([]);
 

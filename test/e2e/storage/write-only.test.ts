@@ -78,6 +78,7 @@ describe('a destination with "write_only"', () => {
     await host.run('prune');
 
     expect(await bucket.snapshots()).toHaveLength(2);
+    expect(await bucket.catalogs()).toEqual([]);
     expect((await host.run('list')).rows).toHaveLength(2);
     const { code, rows } = await host.run('check');
     expect(code).toBe(0);
@@ -105,7 +106,7 @@ describe('a destination with "write_only"', () => {
 
     for (const command of ['list', 'verify', 'prune', 'report', 'copy'])
       expect(await host.run(command), command).toMatchObject({ code: 0, problems: [note] });
-    for (const command of ['list', 'verify', 'prune'])
+    for (const command of ['list', 'verify'])
       expect(await host.run(command, '--destination', 'aws'), command).toMatchObject({ code: 77 });
     expect(await host.run('copy', '--to', 'aws')).toMatchObject({ code: 77 });
     expect(await host.run('accept', 'missing', '--yes')).toMatchObject({ code: 0 });

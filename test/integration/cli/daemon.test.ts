@@ -393,7 +393,7 @@ it('retries a failed snapshot right after a reload, and takes no other', async (
 });
 
 it('keeps the old configuration if a reload fails', async () => {
-  const { fixture, host, untilLogged, reload, until } = await startDaemonWithVault();
+  const { fixture, host, untilLogged, reload } = await startDaemonWithVault();
   await fixture.configure({ retain: 'many' });
   host.send('SIGHUP');
   await untilLogged('event=config_rejected');
@@ -414,7 +414,7 @@ it('keeps the old configuration if a reload fails', async () => {
   await reload();
   expect((await runJson(fixture, 'status')).problems).toEqual([]);
   expect((await fixture.call(['snapshot'])).code).toBe(0);
-  await until('the new "retain"', async () => (await fixture.stored()).length === 1);
+  await untilLogged('event=retain_lowered');
 });
 
 it('rejects a reload with a misspelled key, and applies none of the file', async () => {
@@ -448,6 +448,13 @@ it('starts with an unknown key, and reloads a file that still has it in another 
   expect((await fixture.call(['--reload'])).code).toBe(0);
 
   expect(host.stderr).toContain('event=config_reloaded');
+});
+
+it('rejects a reload that adds an unknown key to a cluster, even if another cluster has it, too', async () => {
+  const keysOf = (name: string) => (name === 'one' ? { owner: 'platform team' } : {});
+  const { fixture, configureCluster } = await startFleet(await startFakeLeader(), keysOf);
+  await configureCluster('two', keysOf('one'));
+  expect((await fixture.call(['--reload'])).code).toBe(78);
 });
 
 it('changes no cluster in a reload if the file of another one is invalid', async () => {

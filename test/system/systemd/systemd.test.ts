@@ -217,6 +217,8 @@ describe("the unit's hardening", () => {
       '/var/log/journal',
     ];
     const exclusions = allowedPaths.flatMap((path) => ['-not', '-path', path, '-not', '-path', `${path}/*`]);
+    // If systemd has only now created the state directory, that has changed its parent.
+    exclusions.push('-not', '-path', '/var/lib');
     expect(await fixture.system.must('find', '/', '-xdev', '-newer', '/run/marker', ...exclusions)).toBe('');
     expect(await fixture.system.must('find', '/tmp', '/var/tmp', '-user', UNIT)).toBe('');
     expect(

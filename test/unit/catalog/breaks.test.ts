@@ -144,18 +144,18 @@ describe('the breaks in a history', () => {
       [],
     ],
     [
-      'staging is rebuilt every night, and gets an earlier address again',
-      [...'pqp'].flatMap((addresses, day) => [
+      'staging is rebuilt every night, and gets one of its earlier addresses again',
+      ['pqr', 'stu', 'pvw'].flatMap((addresses, day) => [
         { hour: 24 * day, index: 100 * day + 10, addresses },
         { hour: 24 * day + 23, index: 100 * day + 20, addresses },
       ]),
       ['other nodes', 'other nodes'],
     ],
     [
-      'a clone has other nodes, and both take one snapshot a day',
+      'a clone has other addresses, and both take one snapshot a day',
       [
         { hour: 0, index: 10 },
-        { hour: 7, index: 11, nodes: 'x' },
+        { hour: 7, index: 11, addresses: 'x' },
         { hour: 24, index: 12 },
       ],
       ['other nodes', 'clone'],

@@ -869,6 +869,19 @@ describe('a "retain" that keeps less', () => {
     expect(timesOfDayIn(aws)).toEqual(['14:00', '15:00', '16:00', '17:00']);
   });
 
+  it.each([
+    { when: 'a standby keeps more', standbyRule: keepLast(3), count: 3 },
+    { when: 'the standby agrees', standbyRule: keepLast(1), count: 1 },
+  ])('leaves $count snapshots after two days on the leader if $when', async ({ standbyRule, count }) => {
+    const { aws, leader, standby } = await createCluster(keepLast(3));
+    await runDaemons([leader], 2.5 * HOUR_MS);
+    Object.assign(leader.cluster.destinations[0]!, keepLast(1));
+    Object.assign(standby.cluster.destinations[0]!, standbyRule);
+    await runDaemons([leader, standby], 2 * DAY_MS + 2 * HOUR_MS);
+    expect(snapshotNamesIn(aws)).toHaveLength(count);
+    expect([leader, standby].map(topicsOf)).toEqual([[], []]);
+  });
+
   it('deletes all that it no longer keeps in one run, once an operator has confirmed it', async () => {
     const { aws, leader } = await createCluster();
     await runDaemons([leader], 15.5 * HOUR_MS);

@@ -57,7 +57,7 @@ const INTERFACES = [
   'monitoring/http/control-client',
   // The daemon, and the loop of a cluster with its jobs.
   'daemon/(daemon|cluster-runner)',
-  'cluster/(loop|state/refresh-state|jobs/[a-z]+-job)',
+  'cluster/(loop|state/refresh-state|jobs/[a-z-]+-job)',
   // Destinations and Vault.
   'storage/(snapshots/copy|drivers/drivers|storage|store)',
   'vault/vault',

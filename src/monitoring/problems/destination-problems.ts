@@ -208,10 +208,13 @@ export function checkMassDeletions(state: ClusterState): readonly Problem[] {
   const affected = state.destinations.filter(hasMassDeletion);
   const losses = affected.flatMap(({ catalog }) => catalog?.losses ?? []);
   if (losses.length === 0) return [];
-  // A loss is the catalog's record of a mass deletion. It names the snapshot that is kept from before the
-  // deletion. `since` comes from the earliest loss, because a later `since` is sent as an update. It must stay
-  // the same while more secrets disappear, and while other destinations record the same deletion.
-  const since = toTime(Math.min(...losses.map(({ name }) => timeOfFile(name))));
+  const [restore] = findRestores(state.destinations, new Date(state.at));
+  const sinceRestore = losses.filter(({ name }) => !restore || name >= restore.name);
+  const mightBeRestored = restore !== undefined && sinceRestore.length === 0;
+  // A later `since` is sent as an update. So it must stay the same while more secrets disappear, and while
+  // other destinations record the same deletion. It only moves if there is another deletion after a restore.
+  const timesMs = (mightBeRestored ? losses : sinceRestore).map(({ name }) => timeOfFile(name));
+  const since = toTime(Math.min(...timesMs));
   const mounts = [...new Set(losses.map(({ mount }) => mount))];
   // Without permission to read `sys/mounts`, only the UUIDs of the secrets engines are known.
   const arePathsKnown = mounts.every((mount) => /^[^-"][^"]*\/$/.test(mount));
@@ -220,10 +223,10 @@ export function checkMassDeletions(state: ClusterState): readonly Problem[] {
   const texts = describeLosses(losses);
   const message = `mass deletion in Vault: ${texts.join(', ')}`;
   const accept = acceptCommand('mass-deletion', affected, state);
-  const recover = `run "vault-snapshotd recover ${path}"`;
-  const restoredAt = findRestoreAfter(losses, state);
-  const steps = restoredAt
-    ? `if the restore at ${formatTime(restoredAt)} has brought the secrets back, run ${accept}. If not, first ${recover}`
+  // Without a snapshot of the recovered secrets, the daemon would not notice if they were deleted again.
+  const recover = `run "vault-snapshotd recover ${path}", and then "vault-snapshotd snapshot" on the leader`;
+  const steps = mightBeRestored
+    ? `if the restore at ${formatTime(new Date(restore.taken_at))} has brought the secrets back, run ${accept}. If not, first ${recover}`
     : `to get the secrets back, ${recover}. After that, or if the deletion was intended, run ${accept}`;
   const advice = `${explainUnknownPaths(losses)}${steps}. The last snapshot from before the deletion is kept until then`;
   return [
@@ -237,10 +240,4 @@ function explainUnknownPaths(losses: readonly Loss[]): string {
   const [oldest] = unnamed.map(({ name }) => name).sort();
   if (oldest === undefined) return '';
   return `the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine. To see its PATH, run "vault-snapshotd diff ${oldest} --keys -". Then, `;
-}
-
-/** Returns when `restore` last rolled the cluster back, if that was after all of these mass deletions. */
-function findRestoreAfter(losses: readonly Loss[], { destinations, at }: ClusterState): Date | undefined {
-  const [restore] = findRestores(destinations, new Date(at));
-  return restore && losses.every(({ name }) => name < restore.name) ? new Date(restore.taken_at) : undefined;
 }

@@ -101,11 +101,16 @@ export function findSignOfClone(
   );
   const restores = findRestores([{ snapshots: compared }], takenAt);
   const context = { now: takenAt, restores, isNew: () => true };
-  const latestBreak = findBreaks(compared, [], context).at(-1);
-  if (!latestBreak) return undefined;
-  const fact = describeBreak(latestBreak);
+  // Only the first break matters. Before a later one, the snapshots can already be from the clone.
+  const [firstBreak] = findBreaks(compared, [], context);
+  if (!firstBreak) return undefined;
+  const addSnapshot = (chosen: string) => {
+    const host = compared.find((snapshot) => snapshot.name === chosen)?.manifest?.node ?? 'an unknown host';
+    return `add --snapshot ${chosen} (from ${host})`;
+  };
+  const fact = describeBreak(firstBreak);
   return new SnapshotError('refused', `${name}: might be from a clone of this cluster: ${fact}`, {
-    advice: `for the data from before that, add --snapshot ${latestBreak.previous.name}. If the cluster was bootstrapped or restored then, and you want its later data, add --snapshot ${name}`,
+    advice: `choose a snapshot from a host of this cluster. For the data from before that change, ${addSnapshot(firstBreak.previous.name)}. For later data, ${addSnapshot(name)}`,
   });
 }
 

@@ -108,6 +108,9 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
       const next = await host.takeSnapshot();
       expect(host.alerts).toEqual(['clone']);
       expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots, next]);
+      const { stderr } = await host.run('recover', SECRET, '--yes', '--keys', keys);
+      expect(stderr).toContain(`add --snapshot ${productionSnapshots[2]} (from production)`);
+      expect(stderr).not.toContain('(from staging)');
 
       const daemon = host.startDaemon();
       const status = await host.untilStatus('the clone', ({ problems }) =>
@@ -232,7 +235,7 @@ describe.concurrent('a cluster with a canary', () => {
       const recovered = await host.run(...recover, '--snapshot', beforeRestore);
 
       expect(JSON.stringify(refused)).toContain(
-        `for the data from before that, add --snapshot ${beforeRestore}`,
+        `For the data from before that change, add --snapshot ${beforeRestore}`,
       );
       expect(recovered).toMatchObject({ code: 0, rows: [{ path: 'app/newer', result: 'recovered' }] });
     },

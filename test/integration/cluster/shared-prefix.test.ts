@@ -26,8 +26,8 @@ it('never deletes the snapshots of another cluster with the same prefix, and rep
   storage.objects.delete(`snaps/manifests/${withoutManifest}.json`);
 
   const daemons = await Promise.all(
-    Object.entries({ prod: 1, shop: 6 }).map(async ([name, last]) => {
-      const destination = destinationOf(storage, { retain: { ...KEEP_ALL, last } });
+    ['prod', 'shop'].map(async (name) => {
+      const destination = destinationOf(storage, { retain: { ...KEEP_ALL, last: 3 } });
       const fixture = await createClusterFixture([destination], { clock, name, node: name });
       fixture.vault.facts = { ...EXAMPLE_FACTS, cluster_id: `id-${name}` };
       return { fixture, ...startLoopWithRetention(fixture) };
@@ -42,7 +42,7 @@ it('never deletes the snapshots of another cluster with the same prefix, and rep
     (name) => `${storage.objects.get(`snaps/manifests/${name}.json`)?.bytes}`,
   );
   const countOf = (id: string) => manifests.filter((manifest) => manifest.includes(`"${id}"`)).length;
-  expect([countOf('id-prod'), countOf('id-shop')]).toEqual([1, 6]);
+  expect([countOf('id-prod'), countOf('id-shop')]).toEqual([3, 3]);
   for (const [index, otherClusterId] of ['id-shop', 'id-prod'].entries())
     expect(findProblems(daemons[index]!.fixture.state, clock.now())).toMatchObject([
       {

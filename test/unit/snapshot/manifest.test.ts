@@ -41,7 +41,8 @@ const RUN = { name, reason, taken_at, node, recipients, stored_bytes, stored_sha
 
 describe('a manifest', () => {
   it('describes the archive, the cluster and the run', () => {
-    expect(makeManifest(RUN, FACTS, SUMMARY)).toEqual(EXAMPLE_MANIFEST);
+    const raft_servers = [{ id: 'node1', voter: true, address: '10.0.0.1' }];
+    expect(makeManifest(RUN, FACTS, SUMMARY)).toEqual({ ...EXAMPLE_MANIFEST, raft_servers });
   });
 
   it('distinguishes the archive from the encrypted file', () => {

@@ -76,6 +76,20 @@ describe.concurrent('a restore', () => {
     expect(Math.round((Date.parse(keptUntil) - host.clock.now().getTime()) / DAY_MS)).toBe(7);
   });
 
+  itConcurrent('does not hide a second mass deletion behind the open alert about the first', async () => {
+    const { engine, host, restore } = await createFixture();
+    await engine.deleteSecrets();
+    await host.takeSnapshot();
+    expect((await restore()).code).toBe(0);
+    await host.takeSnapshot();
+    expect(host.alerts).toEqual(['mass_deletion']);
+
+    await engine.deleteSecrets();
+    await host.takeSnapshot();
+
+    expect(host.alerts).toEqual(['mass_deletion', 'mass_deletion']);
+  });
+
   itConcurrent('leaves only "accept" to do for the mass deletion that it has undone', async () => {
     const { engine, host, restore } = await createFixture();
     await engine.deleteSecrets();

@@ -61,7 +61,8 @@ export function findSignOfReplay(
   const higher = predecessors.find(({ manifest }) => manifest !== undefined && manifest.raft_index > index);
   if (higher) {
     const fact = `it has raft index ${index}, but ${higher.name} from ${formatTime(new Date(higher.taken_at))} has ${higher.manifest?.raft_index}`;
-    return replayError(fact, 'the cluster was bootstrapped in between', higher);
+    const harmlessCause = `the cluster was bootstrapped in between, or if the host ${higher.manifest?.node} belongs to a clone`;
+    return replayError(fact, harmlessCause, higher);
   }
 
   if (Math.abs(takenAt.getTime() - writtenAt.getTime()) > MAX_TIME_DIFFERENCE_MS) {

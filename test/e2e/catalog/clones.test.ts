@@ -108,9 +108,8 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
       const next = await host.takeSnapshot();
       expect(host.alerts).toEqual(['clone']);
       expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots, next]);
-      const { stderr } = await host.run('recover', SECRET, '--yes', '--keys', keys);
-      expect(stderr).toContain(`add --snapshot ${productionSnapshots[2]} (from production)`);
-      expect(stderr).not.toContain('(from staging)');
+      const refusal = JSON.stringify(await host.run('restore'));
+      expect(refusal).toContain('if the host staging belongs to a clone');
 
       const daemon = host.startDaemon();
       const status = await host.untilStatus('the clone', ({ problems }) =>

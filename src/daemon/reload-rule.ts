@@ -17,8 +17,8 @@ export function findReloadErrors(
   const errors = [...next.refused];
   for (const { key, source, warnings } of next.clusters) {
     // A new cluster inherits the warnings about the settings that all clusters share.
-    const same = current.clusters.filter((cluster) => cluster.key === key);
-    const currentWarnings = (same.length > 0 ? same : current.clusters).flatMap(
+    const running = current.clusters.filter((cluster) => cluster.key === key);
+    const currentWarnings = (running.length > 0 ? running : current.clusters).flatMap(
       (cluster) => cluster.warnings,
     );
     const tolerated = new Set(currentWarnings.map(({ message, fact = message }) => fact));

@@ -38,6 +38,11 @@ export interface Limits {
    * succeed.
    */
   readonly canOverwrite?: boolean;
+  /**
+   * The service checks that a name is free, but not in one step with the write. So it refuses a later upload,
+   * but can accept two that complete at the same moment.
+   */
+  readonly isNotAtomic?: boolean;
 }
 
 /**
@@ -214,7 +219,8 @@ export function describeGuarantees(name: string, make: () => Promise<Store>, lim
       expect(await keysOf(storage)).toEqual([KEY]);
     });
 
-    const outcome = limits.canOverwrite ? 'never mixes or loses both' : 'stores exactly one';
+    const canAcceptBoth = limits.canOverwrite || limits.isNotAtomic;
+    const outcome = canAcceptBoth ? 'never mixes or loses both' : 'stores exactly one';
     it.each([
       8,
       6 * MIB,
@@ -224,7 +230,7 @@ export function describeGuarantees(name: string, make: () => Promise<Store>, lim
       await Promise.all(uploads.map(({ reached }) => reached));
       for (const { verdict } of uploads) verdict.resolve();
       const ends = await Promise.allSettled(uploads.map(({ stored }) => stored));
-      if (limits.canOverwrite) {
+      if (canAcceptBoth) {
         const accepted = contents.filter((_, index) => ends[index]?.status === 'fulfilled');
         expect(accepted.map(sha256Hex)).toContain(sha256Hex(await contentOf(storage)));
         return;

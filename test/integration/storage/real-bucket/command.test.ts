@@ -22,7 +22,7 @@ it('runs the contract in a new prefix of a bucket, touches nothing else, and lea
   const proxy = await startRecorder(server.endpoint, namesBelow(bucket.name));
 
   const outcome = await runBucketCommand(
-    [`s3://${bucket.name}/tests`, '--endpoint', proxy.address],
+    [`s3://${bucket.name}/tests`, '--endpoint', proxy.address, '--not-atomic'],
     bucket.env,
   );
 

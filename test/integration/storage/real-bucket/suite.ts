@@ -10,7 +10,7 @@ import { describeBucket } from '../../../support/storage/contract.ts';
 import { destinationIn, SERVICES, type Target } from './target.ts';
 
 const target: Target = JSON.parse(process.env.VAULT_SNAPSHOTD_TEST_TARGET ?? '');
-const { scheme, bucket, canOverwrite } = target;
+const { scheme, bucket, limits } = target;
 const inventory = await SERVICES[scheme].connect(bucket, process.env);
 afterAll(() => inventory.close());
 
@@ -22,5 +22,5 @@ describeBucket(
     const destination = destinationIn(target, String(++testCount), process.env);
     return { destination, leftovers: async () => (await inventory.listUploads?.(destination.root)) ?? [] };
   },
-  { canOverwrite },
+  limits,
 );

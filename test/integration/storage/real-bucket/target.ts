@@ -3,6 +3,7 @@ import { parseArgs } from 'node:util';
 import { isObjectKey, type KeyPrefix, keyPrefix } from '../../../../src/base/object-key.ts';
 import type { Environment } from '../../../../src/base/secret.ts';
 import { tryOrUndefined } from '../../../../src/errors.ts';
+import type { Limits } from '../../../support/storage/contract.ts';
 import type { DestinationOptions } from '../../../support/storage/open-storage.ts';
 import { AZURE_SERVICE } from './azure.ts';
 import { GCS_SERVICE } from './gcs.ts';
@@ -15,8 +16,12 @@ export const SERVICES = { s3: S3_SERVICE, gs: GCS_SERVICE, azure: AZURE_SERVICE 
 >;
 
 const USAGE =
-  'usage: npm run test:bucket -- s3://BUCKET[/PREFIX] | gs://BUCKET[/PREFIX] | azure://CONTAINER[/PREFIX] [--endpoint URL] [--can-overwrite]';
-const OPTIONS = { endpoint: { type: 'string' }, 'can-overwrite': { type: 'boolean' } } as const;
+  'usage: npm run test:bucket -- s3://BUCKET[/PREFIX] | gs://BUCKET[/PREFIX] | azure://CONTAINER[/PREFIX] [--endpoint URL] [--can-overwrite | --not-atomic]';
+const OPTIONS = {
+  endpoint: { type: 'string' },
+  'can-overwrite': { type: 'boolean' },
+  'not-atomic': { type: 'boolean' },
+} as const;
 
 /** Where one run of the contract takes place. It contains no credentials. */
 export interface Target {
@@ -24,7 +29,7 @@ export interface Target {
   readonly bucket: RealBucket;
   /** A new prefix with a random name. The run touches nothing outside it. */
   readonly prefix: KeyPrefix;
-  readonly canOverwrite: boolean;
+  readonly limits: Limits;
 }
 
 /**
@@ -52,7 +57,8 @@ export function parseTarget(args: readonly string[], env: Environment): Target {
     throw new Error(`${missing.join(', ')}: not set, see CONTRIBUTING.md#test-a-real-bucket`);
 
   const prefix = keyPrefix(`${keyPrefix(parent)}vault-snapshotd-test-${randomUUID()}`);
-  return { scheme, bucket, prefix, canOverwrite: parsed.values['can-overwrite'] ?? false };
+  const { 'can-overwrite': canOverwrite = false, 'not-atomic': isNotAtomic = false } = parsed.values;
+  return { scheme, bucket, prefix, limits: { canOverwrite, isNotAtomic } };
 }
 
 function isScheme(text: string): text is Target['scheme'] {

@@ -18,11 +18,11 @@ import { PREFIX } from '../../../support/storage/operations.ts';
 const useSeaweedfs = async () => ({ ...(await sharedSeaweedfs()), stop: async () => {} });
 
 describe.each([
-  { name: 'MinIO', start: startMinio, canOverwrite: false },
-  { name: 'SeaweedFS', start: useSeaweedfs, canOverwrite: false },
-  { name: 'Garage', start: startGarage, canOverwrite: true },
-  { name: 'Ceph', start: startCeph, canOverwrite: true },
-])('on $name', ({ name, start, canOverwrite }) => {
+  { name: 'MinIO', start: startMinio, limits: {} },
+  { name: 'SeaweedFS', start: useSeaweedfs, limits: { isNotAtomic: true } },
+  { name: 'Garage', start: startGarage, limits: { canOverwrite: true } },
+  { name: 'Ceph', start: startCeph, limits: { canOverwrite: true } },
+])('on $name', ({ name, start, limits }) => {
   let server: S3Access & StartedServer;
 
   beforeAll(async () => {
@@ -35,7 +35,7 @@ describe.each([
     describeBucket(
       `S3 on ${name} with checksum ${ChecksumAlgorithm}`,
       () => openBucket(server, { s3_region: server.region, s3_options: { ChecksumAlgorithm } }),
-      { canOverwrite },
+      limits,
     );
 });
 

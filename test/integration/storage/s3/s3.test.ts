@@ -4,4 +4,4 @@ import { describeBucket } from '../../../support/storage/contract.ts';
 
 const server = await sharedSeaweedfs();
 
-describeBucket('S3 on SeaweedFS', () => openBucket(server));
+describeBucket('S3 on SeaweedFS', () => openBucket(server), { isNotAtomic: true });

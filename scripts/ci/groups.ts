@@ -114,7 +114,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
       'src/snapshot/spool.ts',
       'src/storage/*.ts',
       'src/storage/drivers/directory-driver.ts',
-      'src/storage/drivers/local.ts',
+      'src/storage/drivers/local',
       'src/storage/snapshots',
       'src/vault/snapshot.ts',
       'test/endurance/faults',

@@ -5,99 +5,50 @@
 // 2. the optional file that is named after the cluster, and
 // 3. the file in the key `env_file`.
 //
-// For root, there is one exception: a file that another user can change never overrides a file that only root
-// can change. The variables are never put into the environment of the process, which all clusters share.
+// The variables are never put into the environment of the process, which all clusters share.
 
 import { parseEnv } from 'node:util';
 import { isFileSystemError } from '../base/file-system.ts';
 import type { Environment } from '../base/secret.ts';
+import { type TrustedUsers, UntrustedFile } from '../base/users/trusted-file.ts';
 import { toSnapshotError } from '../errors.ts';
 import { type ClusterSource, envFileOf } from './clusters.ts';
 import type { DestinationSettings } from './configuration.ts';
 import { type Diagnostics, warnIgnored } from './diagnostics.ts';
 import { FORMATS } from './keys/formats.ts';
-import type { ConfigurationFiles } from './parse/configuration-files.ts';
+import { readConfigurationFile } from './parse/configuration-files.ts';
 import type { Entry } from './parse/entries.ts';
 import { SECRET_STORES } from './stores/secret-stores.ts';
 
 /**
- * The environment variables of one cluster, grouped by who can change them. If this process is not root,
- * every file counts as trusted. Otherwise, passing `all` where `trusted` or `untrustedFiles` belongs could
- * give root's secrets to another user, or let that user redirect root's requests. See `root-rule.ts`.
- *
- * | field            | process | trusted files | untrusted files |
- * | ---------------- | ------- | ------------- | --------------- |
- * | `trustedFiles`   |         | yes           |                 |
- * | `untrustedFiles` |         |               | yes             |
- * | `trusted`        | yes     | yes           |                 |
- * | `all`            | yes     | yes           | yes             |
- */
-export interface ClusterVariables {
-  /** The variables from environment files that only root can change. */
-  readonly trustedFiles: Environment;
-  /** The variables from environment files that another user can change. */
-  readonly untrustedFiles: Environment;
-  /** The variables that no other user can influence. A file overrides the environment of the process. */
-  readonly trusted: Environment;
-  /** All variables. A trusted file overrides an untrusted file, which overrides the process. */
-  readonly all: Environment;
-  /** The variables of each environment file, by its path. */
-  readonly byFile: ReadonlyMap<string, Environment>;
-}
-
-/**
- * Reads the environment files of a cluster, and combines them with the variables of the process, which are in
- * `diagnostics.env`. A file that cannot be read only causes a warning.
+ * Returns the variables of each environment file of a cluster, by its path, in the order above. A file that
+ * cannot be read only causes a warning.
  */
 export async function readEnvironmentFiles(
   cluster: ClusterSource,
   entries: readonly Entry[],
+  trustedUsers: TrustedUsers | undefined,
   diagnostics: Diagnostics,
-  files: ConfigurationFiles,
-): Promise<ClusterVariables> {
-  // `explicitFiles` has the environment files in the key `env_file`, and `allFiles` adds the optional ones.
-  // Both map the path of an environment file to the configuration file that it belongs to.
-  const explicitFiles = new Map<string, string>();
-  for (const { key, value, file } of entries) {
-    if (key === 'env_file' && FORMATS.path.read(value)) explicitFiles.set(String(value), file);
-  }
-  const allFiles = new Map<string, string>();
-  for (const { file } of entries) allFiles.set(envFileOf(file), file);
-  allFiles.set(cluster.envFile, entries.at(-1)?.file ?? '');
-  for (const [path, file] of explicitFiles) allFiles.set(path, file);
+): Promise<ReadonlyMap<string, Environment>> {
+  const optionalFiles = [...entries.map(({ file }) => envFileOf(file)), cluster.envFile];
+  const explicitFiles = entries
+    .filter(({ key, value }) => key === 'env_file' && FORMATS.path.read(value))
+    .map(({ value }) => String(value));
 
-  const trustedFiles: Environment = {};
-  const untrustedFiles: Environment = {};
   const byFile = new Map<string, Environment>();
-  for (const [path, includedBy] of allFiles) {
-    const text = await files.read(path, includedBy).catch((thrown: unknown) => {
+  for (const path of new Set([...optionalFiles, ...explicitFiles])) {
+    const text = await readConfigurationFile(path, trustedUsers).catch((thrown: unknown) => {
+      if (thrown instanceof UntrustedFile) throw thrown;
       const { message, advice, cause } = toSnapshotError(thrown);
-      const isOptionalAndMissing = !explicitFiles.has(path) && isFileSystemError(cause, 'ENOENT');
+      const isOptionalAndMissing = !explicitFiles.includes(path) && isFileSystemError(cause, 'ENOENT');
       if (!isOptionalAndMissing) warnIgnored(diagnostics, message, advice);
       return '';
     });
-
-    // If only root can change the configuration file, ignore an environment file that another user can
-    // change. With a variable such as VAULT_ADDR, that user could send root's token anywhere.
-    const isUntrusted = files.untrustedOwners.has(path);
-    if (text && isUntrusted && !files.untrustedOwners.has(includedBy)) {
-      warnIgnored(
-        diagnostics,
-        `${path}: ignored, because another user can change it`,
-        'let only root change it',
-      );
-      continue;
-    }
-
     const variables = parseEnv(text);
     diagnostics.secrets.set(path, Object.keys(variables));
-    Object.assign(isUntrusted ? untrustedFiles : trustedFiles, variables);
     byFile.set(path, variables);
   }
-
-  const trusted = { ...diagnostics.env, ...trustedFiles };
-  const all = { ...diagnostics.env, ...untrustedFiles, ...trustedFiles };
-  return { trustedFiles, untrustedFiles, trusted, all, byFile };
+  return byFile;
 }
 
 /**
@@ -116,7 +67,7 @@ const CLOUDS = [
  * `check` only fails if a destination of that cloud has no credentials of its own.
  */
 export function reportUnusedVariables(
-  byFile: ClusterVariables['byFile'],
+  byFile: ReadonlyMap<string, Environment>,
   isUsed: (name: string) => boolean,
   destinations: readonly DestinationSettings[],
   diagnostics: Diagnostics,

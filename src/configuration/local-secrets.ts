@@ -4,7 +4,7 @@
 import { join } from 'node:path';
 import { unlessFileSystemHangs } from '../base/file-system.ts';
 import { type Environment, Secret, type SecretSource } from '../base/secret.ts';
-import { readAs, readRegularFile, type User } from '../base/user.ts';
+import { readRegularFile } from '../base/users/trusted-file.ts';
 import { reasonOf, SnapshotError } from '../errors.ts';
 
 const MAX_SECRET_BYTES = 65_536;
@@ -21,23 +21,19 @@ export function environmentSecret(name: string, env: Environment): SecretSource 
   };
 }
 
-/**
- * Returns the secret in a file. If another user has chosen the path, pass that user as `reader`, so that the
- * file is read with their permissions instead of root's.
- */
-export function fileSecret(path: string, reader?: User): SecretSource {
-  return { origin: `file ${path}`, read: () => readSecretFile(path, reader) };
+export function fileSecret(path: string): SecretSource {
+  return { origin: `file ${path}`, path, read: () => readSecretFile(path) };
 }
 
 /**
  * Returns a systemd credential: a file in `$CREDENTIALS_DIRECTORY`, which systemd creates for the service.
  */
-export function credentialSecret(name: string, env: Environment, reader?: User): SecretSource {
+export function credentialSecret(name: string, env: Environment): SecretSource {
   return {
     origin: `credential ${name}`,
     async read() {
       const { CREDENTIALS_DIRECTORY: directory } = env;
-      if (directory) return readSecretFile(join(directory, name), reader);
+      if (directory) return readSecretFile(join(directory, name));
       const advice = `add LoadCredential=${name}:/path/to/file to the systemd unit. In a shell, set CREDENTIALS_DIRECTORY to the file's directory`;
       throw unavailableError(`credential ${name}: CREDENTIALS_DIRECTORY is not set`, { advice });
     },
@@ -49,9 +45,8 @@ export function isSystemdCredential({ origin }: SecretSource): boolean {
   return origin.startsWith('credential ');
 }
 
-async function readSecretFile(path: string, reader?: User): Promise<Secret> {
-  const read = async () =>
-    String(await (reader ? readAs(reader, path) : readRegularFile(path, MAX_SECRET_BYTES)));
+async function readSecretFile(path: string): Promise<Secret> {
+  const read = async () => String(await readRegularFile(path, MAX_SECRET_BYTES));
   const text = await unlessFileSystemHangs(path, read).catch((cause: unknown) => {
     throw unavailableError(`${path}: ${reasonOf(cause)}`, { cause });
   });

@@ -1,11 +1,8 @@
-// A secret in the configuration is first parsed into plain data, which only says where the secret is. It is
-// opened later, when `root-rule.ts` has decided with which user's permissions and variables the secret is
-// read.
+// A secret in the configuration is parsed into a *reference*: plain data that only says where the secret is.
 
 import * as v from 'valibot';
 import { isRecord } from '../base/fields.ts';
 import { type Environment, literalSecret, type SecretSource } from '../base/secret.ts';
-import type { User } from '../base/user.ts';
 import { reasonOf } from '../errors.ts';
 import {
   describeUnknownKey,
@@ -35,21 +32,6 @@ export interface StoreReference {
 
 /** Turns a reference into a source. The secret itself is only read later. */
 export type OpenSecret = (reference: SecretReference) => SecretSource;
-
-/** The variables and permissions with which the secrets of one key are read. */
-export interface SecretAccess {
-  readonly env: Environment;
-  /**
-   * If this is set, files are read as this user instead of root, and secret stores only get the credentials
-   * in `env`.
-   */
-  readonly reader?: User;
-  /**
-   * If this is true, secret stores ignore the top-level key `ca_cert`. Another user has chosen that CA, and
-   * could use it to pose as the store.
-   */
-  readonly ignoresGeneralCa?: boolean;
-}
 
 /** The keys with which a reference can begin. */
 const REFERENCE_KINDS = ['file', 'env', 'credential', ...SECRET_STORES.map(({ name }) => name)];
@@ -93,14 +75,14 @@ function parseStoreFields(
   }
 }
 
-export function openLocalSecret(reference: LocalReference, { env, reader }: SecretAccess): SecretSource {
+export function openLocalSecret(reference: LocalReference, env: Environment): SecretSource {
   switch (reference.kind) {
     case 'literal':
       return literalSecret(reference.text);
     case 'file':
-      return fileSecret(reference.path, reader);
+      return fileSecret(reference.path);
     case 'credential':
-      return credentialSecret(reference.name, env, reader);
+      return credentialSecret(reference.name, env);
     case 'env':
       return environmentSecret(reference.name, env);
   }

@@ -20,18 +20,12 @@ export function writeAuditLog(action: string, host: Host): void {
   });
 }
 
-/** Returns the user name of the person who runs the command. With sudo, that is the user who ran sudo. */
-export function operatorOf({ isRoot, env, userName }: Host): string {
-  // SUDO_USER is only trusted for root, because any other user could set it to someone else's name.
-  return (isRoot && env.SUDO_USER) || userName;
-}
-
 /**
  * Logs the operator's name and the action, and returns whether that has worked. If the host has no log
  * socket, as in a container, the line goes to stderr, where the platform collects it.
  */
 export function writeHostLog(action: string, host: Host): boolean {
-  const line = `${toOneLine(`${operatorOf(host)} ${action}`)}\n`;
+  const line = `${toOneLine(`${host.operator} ${action}`)}\n`;
   const args = ['--tag', 'vault-snapshotd', '--socket-errors=on'];
   const { status } = spawnSync(host.logger, args, { input: line, env: {}, timeout: LOGGER_TIMEOUT_MS });
   if (status === 0) return true;

@@ -3,7 +3,7 @@ import { reasonOf, SnapshotError } from '../../errors.ts';
 import { SharedCache } from '../async/shared-cache.ts';
 import { unlessFileSystemHangs } from '../file-system.ts';
 import type { Environment } from '../secret.ts';
-import { readRegularFile } from '../user.ts';
+import { readRegularFile } from '../users/trusted-file.ts';
 import type { HttpRoute } from './agent.ts';
 import { proxyFor } from './proxy.ts';
 

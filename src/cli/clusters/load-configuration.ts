@@ -2,14 +2,16 @@ import { existsSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { isFileSystemError } from '../../base/file-system.ts';
 import type { Host } from '../../base/host.ts';
-import { findNonRootOwner, type User } from '../../base/user.ts';
+import { type TrustedUsers, trustedUsersOf } from '../../base/users/trusted-file.ts';
 import type { ConfigurationWarning } from '../../configuration/diagnostics.ts';
 import { type ClusterConfiguration, type ConfiguredClusters, load } from '../../configuration/load.ts';
-import { findDaemonUser } from '../../configuration/service.ts';
+import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { DriverDefinition } from '../../storage/contract.ts';
 import { DRIVERS } from '../../storage/drivers/drivers.ts';
 import { CONFIG_PATH, type CommandContext, type Flags, RECOVERY_CONFIG_PATH } from '../context.ts';
+import { handlesKeys } from '../program.ts';
+import { readInheritedDistrust } from '../root/inherited-distrust.ts';
 
 /**
  * Returns the path of the configuration file: the JSON file, or the YAML file if only that exists. If the
@@ -32,9 +34,10 @@ const SNAPSHOT_COMMANDS = ['daemon', 'snapshot', 'check'];
  * that are already running.
  */
 export async function loadConfiguration(
-  { name, flags, host }: CommandContext,
+  context: CommandContext,
   running: ReadonlySet<string> = new Set(),
 ): Promise<ConfiguredClusters<DriverDefinition>> {
+  const { name, flags, host } = context;
   const isForRuns = SNAPSHOT_COMMANDS.includes(name);
   const path = findConfig(flags);
   // systemd sets CREDENTIALS_DIRECTORY for the service. In a shell, it is not set, so default to the
@@ -43,7 +46,6 @@ export async function loadConfiguration(
   // configuration file.
   const isServiceConfig = dirname(path) === dirname(CONFIG_PATH);
   const env = { CREDENTIALS_DIRECTORY: dirname(isServiceConfig ? RECOVERY_CONFIG_PATH : path), ...host.env };
-  const findOwner = (file: string) => findUntrustedOwnerOf(file, host);
   const configured = await load({
     path,
     env,
@@ -51,10 +53,8 @@ export async function loadConfiguration(
     isForRuns,
     running,
     clock: host.clock,
-    findUntrustedOwner: findOwner,
-  }).catch((error: unknown) => {
-    throw withSudoAdvice(withRecoveryAdvice(error, flags), host);
-  });
+    trustedUsers: findTrustedUsers(context),
+  }).catch((error: unknown) => refuseUntrustedFile(withAccessAdvice(withRecoveryAdvice(error, flags), host)));
 
   if (isForRuns) configured.clusters.forEach(rejectRecoveryKeys);
   const clusters = configured.clusters.map((cluster) => ({
@@ -77,14 +77,16 @@ function withRecoveryAdvice(error: unknown, flags: Flags): unknown {
 }
 
 /**
- * Changes the advice of a "permission denied" error to "use sudo", if an ordinary user cannot read the
- * configuration. The default advice is to change the file's permissions. That would be wrong here, because
- * only root and the service should be able to read the file.
+ * Changes the advice of a "permission denied" error, unless this process is the service. The default advice is
+ * to let the service read the file. An ordinary user needs sudo instead. And if root has switched to another
+ * user, the file might be one that only root may read.
  */
-function withSudoAdvice(error: unknown, { isRoot, userName, env }: Host): unknown {
-  const isService = userName === 'vault-snapshotd' || env.INVOCATION_ID !== undefined;
-  const isDenied = error instanceof SnapshotError && isFileSystemError(error.cause, 'EACCES');
-  if (isRoot || isService || !isDenied) return error;
+function withAccessAdvice(error: unknown, host: Host): unknown {
+  if (!(error instanceof SnapshotError && isFileSystemError(error.cause, 'EACCES'))) return error;
+  const distrust = readInheritedDistrust(host);
+  if (distrust) return error.reworded({ advice: `root does not trust ${distrust.path}: ${distrust.fix}` });
+  const isService = host.userName === 'vault-snapshotd' || host.env.INVOCATION_ID !== undefined;
+  if (host.isRoot || isService) return error;
   return error.reworded({
     advice: 'run this command with sudo, or pass a file that you can read with --config FILE',
   });
@@ -105,16 +107,11 @@ function findHiddenConfig(path: string, filesRead: readonly string[]): readonly 
 }
 
 /**
- * Returns the user as whom root has to act when it uses this configuration file. Root must not trust a file
- * that another user can change. Returns undefined if this process is not root, or if only root can change the
- * file.
+ * Returns the users whose files this command can use. Returns undefined if it can use any file, because it has
+ * neither root's privileges nor keys to lose.
  */
-export async function findUntrustedOwnerOf(file: string, { isRoot }: Host): Promise<User | undefined> {
-  const owner = isRoot ? await findNonRootOwner(file) : undefined;
-  // For a file in /etc/vault.d, act as the daemon's user instead of the file's owner. The owner is often the
-  // user `vault`, who cannot read all the files that the configuration refers to.
-  const daemonUser = dirname(file) === dirname(CONFIG_PATH) ? await findDaemonUser() : undefined;
-  return owner && (daemonUser ?? owner);
+export function findTrustedUsers(context: CommandContext): TrustedUsers | undefined {
+  return context.host.isRoot || handlesKeys(context) ? trustedUsersOf(context.host) : undefined;
 }
 
 /**

@@ -7,11 +7,11 @@ import { bestEffort } from '../../base/async/timeout.ts';
 import { isFileSystemError } from '../../base/file-system.ts';
 import { parse } from '../../base/schema.ts';
 import { findSpoolPath } from '../../configuration/load.ts';
-import { listStateDirectories } from '../../configuration/state-directory.ts';
+import { listStateDirectories, listUsableStateDirectories } from '../../configuration/state-directory.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../monitoring/http/control-client.ts';
 import type { ManualSnapshot } from '../../snapshot/manifest.ts';
-import { findConfig, findUntrustedOwnerOf } from '../clusters/load-configuration.ts';
+import { findConfig, findTrustedUsers } from '../clusters/load-configuration.ts';
 import { CONFIG_PATH, type CommandContext } from '../context.ts';
 import { DAEMON_REQUESTS, type DaemonRequest } from './daemon-requests.ts';
 
@@ -21,12 +21,15 @@ import { DAEMON_REQUESTS, type DaemonRequest } from './daemon-requests.ts';
  */
 export async function askDaemon<Response>(
   request: DaemonRequest<Response>,
-  { flags, host, stop }: CommandContext,
+  context: CommandContext,
   kind: 'daemon' | 'watcher' = 'daemon',
 ): Promise<Response | undefined> {
-  const findOwner = (file: string) => findUntrustedOwnerOf(file, host);
-  const configured = await findSpoolPath(findConfig(flags), findOwner).catch(() => undefined);
-  return await sendToFirstSocket(request, listStateDirectories({ configured, ...host }), kind, stop);
+  const { flags, host, stop } = context;
+  const configured = await findSpoolPath(findConfig(flags), findTrustedUsers(context)).catch(() => undefined);
+  // The two lists only differ for root, which finds both another user's daemon and its own.
+  const input = { configured, ...host };
+  const directories = new Set([...listStateDirectories(input), ...(await listUsableStateDirectories(input))]);
+  return await sendToFirstSocket(request, [...directories], kind, stop);
 }
 
 /** Makes the daemon or the watcher reload its configuration. Throws if it keeps the old one. */

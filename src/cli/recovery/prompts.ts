@@ -6,13 +6,10 @@ import { join } from 'node:path';
 import { ignoreMissing } from '../../base/file-system.ts';
 import type { Host } from '../../base/host.ts';
 import { Secret } from '../../base/secret.ts';
-import { toOneLine } from '../../base/text/one-line.ts';
-import { addressOf } from '../../cluster/open.ts';
-import type { ClusterConfiguration } from '../../configuration/load.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
-import { type CommandContext, RECOVERY_CONFIG_PATH } from '../context.ts';
+import type { CommandContext } from '../context.ts';
 
 /** Asks a question, and returns the answer. Without a terminal, throws an error with this advice. */
 export async function askOperator(
@@ -74,36 +71,15 @@ export async function confirmCluster(
 const LOG_IN_ADVICE = 'log in with "vault login", or set VAULT_TOKEN';
 
 /**
- * Returns the operator's own Vault token, with which commands change the running cluster. Normally, that is
- * the saved token, and without a saved token, the operator types it. But if another user can change Vault's
- * URL in the configuration, that user could steal root's saved token. In that case, the operator sees the
- * URL, and always has to type the token.
+ * Returns the operator's own Vault token, with which commands change the running cluster. Without a saved
+ * token, the operator types it.
  */
-export async function readOperatorToken(
-  context: CommandContext,
-  loaded: ClusterConfiguration,
-): Promise<Secret> {
+export async function readOperatorToken(context: CommandContext): Promise<Secret> {
   const { host } = context;
-  let token: string | undefined;
-  if (loaded.untrustedAddressOrigin) warnAboutUntrustedUrl(loaded, host);
-  else token = await readSavedToken(host);
-
+  let token = await readSavedToken(host);
   if (!token && host.isStdinTerminal) token = await askForToken(context);
   if (!token) throw new SnapshotError('vault_denied', 'no Vault token found', { advice: LOG_IN_ADVICE });
   return new Secret(token);
-}
-
-/**
- * Warns that another user can change Vault's URL, and shows the URL so that the operator can check it.
- * Without a terminal, nobody can check it, so this throws.
- */
-function warnAboutUntrustedUrl(loaded: ClusterConfiguration, host: Host): void {
-  const fact = `${loaded.untrustedAddressOrigin}: addr: another user can change this URL, and it is not your VAULT_ADDR: ${addressOf(loaded)}`;
-  if (!host.isStdinTerminal)
-    throw new SnapshotError('refused', fact, {
-      advice: `if this is your Vault, set VAULT_ADDR to it, or set "addr" in ${RECOVERY_CONFIG_PATH}`,
-    });
-  host.err(`${toOneLine(fact)}\nOnly enter your token if this is your Vault.\n`);
 }
 
 /** Returns the token from the environment, or else from the file in which `vault login` saves it. */

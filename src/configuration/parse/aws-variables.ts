@@ -18,16 +18,12 @@ const CREDENTIAL_KEYS = [...Object.keys(VARIABLES_BY_KEY), 's3_role'];
 
 /**
  * Returns the entries with references to the AWS variables added to each bucket that needs them.
- * `variablesFor` returns the variables that a configuration file can use.
+ * `variables` are those from the environment files.
  */
-export function referToAwsVariables(
-  entries: readonly Entry[],
-  variablesFor: (file: string) => Environment,
-): readonly Entry[] {
+export function referToAwsVariables(entries: readonly Entry[], variables: Environment): readonly Entry[] {
+  if (!variables.AWS_ACCESS_KEY_ID || !variables.AWS_SECRET_ACCESS_KEY) return entries;
   return entries.map((entry) => {
     if (entry.key !== 'aws_storage') return entry;
-    const variables = variablesFor(entry.file);
-    if (!variables.AWS_ACCESS_KEY_ID || !variables.AWS_SECRET_ACCESS_KEY) return entry;
     if (!Array.isArray(entry.value)) return addReferences(entry, variables);
     return { ...entry, entries: entry.entries.map((bucket) => addReferences(bucket, variables)) };
   });

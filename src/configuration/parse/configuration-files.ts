@@ -1,57 +1,21 @@
-import { readdir, readFile, realpath } from 'node:fs/promises';
+import { readFile, realpath } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
-import { listAs, readAs, readRegularFile, type User } from '../../base/user.ts';
+import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
 import { type Entry, invalidConfiguration, parseEntries, positionOf } from './entries.ts';
 
 /**
- * Reads the files of a configuration. If this process is root, it also records which of them another user can
- * change. Such a file is "untrusted", and `root-rule.ts` later restricts its keys.
- */
-export class ConfigurationFiles {
-  /** For each untrusted file that was read, the user who can change it or who has chosen to include it. */
-  readonly untrustedOwners = new Map<string, User>();
-  readonly #findUntrustedOwner: (path: string) => Promise<User | undefined>;
-
-  /** By default, every file is trusted, which is right for a process that is not root. */
-  constructor(findUntrustedOwner: (path: string) => Promise<User | undefined> = async () => undefined) {
-    this.#findUntrustedOwner = findUntrustedOwner;
-  }
-
-  /**
-   * Reads a file. If another user can change the file `includedBy`, which refers to this file, then this file
-   * is read with that user's permissions. Otherwise, that user could make root read any of root's files.
-   */
-  async read(path: string, includedBy = ''): Promise<string> {
-    const reader = this.untrustedOwners.get(includedBy);
-    const owner = reader ?? (await this.#findUntrustedOwner(path));
-    if (owner) this.untrustedOwners.set(path, owner);
-    if (reader) return await readText(path, () => readAs(reader, path));
-    return await readText(path, () => (owner ? readRegularFile(path) : readFile(path)));
-  }
-
-  /**
-   * Lists a directory and its subdirectories. If another user has chosen the directory or can put links into
-   * it, it is listed as that user.
-   */
-  async list(directory: string, includedBy: string): Promise<readonly string[]> {
-    const reader = this.untrustedOwners.get(includedBy) ?? (await this.#findUntrustedOwner(directory));
-    return reader ? await listAs(reader, directory) : await readdir(directory, { recursive: true });
-  }
-}
-
-/**
  * Reads the entries of a JSON or YAML file, including those that it inherits from its `base`. `includedBy` is
- * the chain of files that have included this file, beginning with the file that names it directly.
+ * the chain of files that have included this file.
  */
 export async function readEntries(
   path: string,
-  files = new ConfigurationFiles(),
+  trustedUsers: TrustedUsers | undefined,
   includedBy: readonly string[] = [],
 ): Promise<readonly Entry[]> {
-  const ownEntries = parseEntries(await files.read(path, includedBy[0]), path);
+  const ownEntries = parseEntries(await readConfigurationFile(path, trustedUsers), path);
   const base = ownEntries.find(({ key }) => key === 'base');
   // If the value of the key `base` is not a string, the validation reports that later, together with all
   // other errors.
@@ -59,7 +23,7 @@ export async function readEntries(
   const basePath = resolve(dirname(path), base.value);
   if ([path, ...includedBy].includes(basePath))
     throw invalidConfiguration([`${positionOf(base)}: base: ${basePath}: circular reference`]);
-  return extendEntries(await readEntries(basePath, files, [path, ...includedBy]), ownEntries);
+  return extendEntries(await readEntries(basePath, trustedUsers, [path, ...includedBy]), ownEntries);
 }
 
 /**
@@ -71,8 +35,17 @@ export function extendEntries(base: readonly Entry[], ownEntries: readonly Entry
   return [...base.filter(({ key }) => !ownKeys.has(key)), ...ownEntries];
 }
 
-async function readText(path: string, read: () => Promise<Buffer>): Promise<string> {
+/**
+ * Reads a file that is part of a configuration. With `trustedUsers`, this throws `UntrustedFile` if anyone else
+ * can change the file. Callers must let that error pass, even if they can do without the file.
+ */
+export async function readConfigurationFile(
+  path: string,
+  trustedUsers: TrustedUsers | undefined,
+): Promise<string> {
+  const read = () => (trustedUsers ? readTrustedFile(path, trustedUsers) : readFile(path));
   const bytes = await unlessFileSystemHangs(path, read).catch(async (cause: unknown) => {
+    if (cause instanceof UntrustedFile) throw cause;
     const advice = await adviceFor(path, cause);
     throw new SnapshotError('config_invalid', `${path}: ${reasonOf(cause)}`, { cause, advice });
   });

@@ -1,6 +1,5 @@
 // Parses the text of a JSON or YAML file into *entries*. Unlike a plain object, an entry knows its file and
-// line, which error messages need. `root-rule.ts` also needs the file, to find out who can change the entry.
-// The YAML parser reads both formats.
+// line, which error messages need. The YAML parser reads both formats.
 
 import {
   type ErrorCode,

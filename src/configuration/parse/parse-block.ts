@@ -15,7 +15,7 @@ import {
   mapKeys,
   type Values,
 } from '../keys/key-definition.ts';
-import type { OpenSecret, SecretAccess } from '../secret-reference.ts';
+import type { OpenSecret } from '../secret-reference.ts';
 import { type Entry, positionOf } from './entries.ts';
 import { type Block, resolveKeys } from './resolve-keys.ts';
 
@@ -29,8 +29,6 @@ export interface Setting {
   /** The value as plain data, before it is converted for the program. */
   readonly value: unknown;
   readonly origin: Origin;
-  /** The variables and permissions with which secrets in this value are read. */
-  readonly access: SecretAccess;
 }
 
 /** Where the value of a key comes from. */
@@ -75,7 +73,7 @@ export function parseBlock<const Keys extends KeyDefinitions>(
   for (const { key, definition, origin, value, problem } of validateWithConvict(candidates, env)) {
     const fullKey = `${prefix}${key}`;
     if (problem === undefined) {
-      settings.set(key, { key, fullKey, definition, value, origin, access: { env } });
+      settings.set(key, { key, fullKey, definition, value, origin });
       continue;
     }
     const location = origin.kind === 'default' ? positionOf(entries[0]!) : describeOrigin(origin);
@@ -93,13 +91,10 @@ export function parseBlock<const Keys extends KeyDefinitions>(
   return { definitions, settings, hasErrors: errors.length > previousErrorCount, hasInvalidFrequency };
 }
 
-/**
- * Converts the settings into what the program uses, such as milliseconds or a `SecretSource`. Without
- * `openerFor`, no secret can be read: each secret is replaced by an empty string.
- */
+/** Converts the settings into what the program uses, such as milliseconds or a `SecretSource`. */
 export function convertSettings<Keys extends KeyDefinitions>(
   { definitions, settings }: ParsedBlock<Keys>,
-  openerFor: (setting: Setting) => OpenSecret = () => openDummySecret,
+  openerFor: (setting: Setting) => OpenSecret,
 ): Values<Keys> {
   const values = mapKeys(definitions, (definition, key) => {
     const setting = settings.get(key);
@@ -109,7 +104,7 @@ export function convertSettings<Keys extends KeyDefinitions>(
   return values as Values<Keys>;
 }
 
-export function describeOrigin(origin: Origin): string {
+function describeOrigin(origin: Origin): string {
   if (origin.kind === 'file') return positionOf(origin.entry);
   return origin.kind === 'variable' ? `environment, ${origin.name}` : 'default';
 }

@@ -1,5 +1,5 @@
-// `parse/` turns files into validated plain data. `root-rule.ts` can then restrict that data, and
-// `configuration.ts` converts it into the values that the program uses.
+// `parse/` turns files into validated plain data. `configuration.ts` converts that data into the values that
+// the program uses.
 //
 // `configuration-files.ts` reads the files, and `entries.ts` parses each file into *entries*: keys with their
 // value, file and line. `aws-variables.ts` adds entries for AWS credentials from environment files. This file
@@ -19,7 +19,8 @@ import { type ParsedBlock, parseBlock } from './parse-block.ts';
 import { isUnset } from './resolve-keys.ts';
 
 export interface ParsedConfiguration<Kind extends DestinationKind = DestinationKind> {
-  readonly entries: readonly Entry[];
+  /** The variables that references in the entries can use. */
+  readonly env: Environment;
   readonly general: ParsedBlock<typeof GENERAL_KEYS>;
   /** The destinations that are enabled and valid. */
   readonly destinations: readonly ParsedDestination<Kind>[];
@@ -37,32 +38,29 @@ interface DestinationEntry<Kind extends DestinationKind = DestinationKind> {
   readonly entry: Entry;
 }
 
-/**
- * Parses the entries of one cluster, and adds errors and warnings to `diagnostics`. `envFor` returns the
- * variables that the destinations in a file can use.
- */
+/** Parses the entries of one cluster, and adds errors and warnings to `diagnostics`. */
 export function parseConfiguration<Kind extends DestinationKind>(
   entries: readonly Entry[],
   kinds: readonly Kind[],
   diagnostics: Diagnostics,
-  envFor: (file: string) => Environment = () => diagnostics.env,
 ): ParsedConfiguration<Kind> {
+  const env = withVaultNames(diagnostics.env);
   const separateBlocks = kinds.map(({ block }) => block);
   const generalBlock = { definitions: GENERAL_KEYS, agentKeys: AGENT_KEYS, entries, separateBlocks };
-  const general = parseBlock(generalBlock, withVaultNames(diagnostics.env), diagnostics);
+  const general = parseBlock(generalBlock, env, diagnostics);
 
   const destinations: ParsedDestination<Kind>[] = [];
   for (const destination of findDestinations(entries, kinds)) {
-    const block = parseDestination(destination, withVaultNames(envFor(destination.entry.file)), diagnostics);
+    const block = parseDestination(destination, env, diagnostics);
     if (block && !block.hasErrors) destinations.push({ ...destination, block });
   }
-  return { entries, general, destinations };
+  return { env, general, destinations };
 }
 
 /**
  * Returns the variables with each `BAO_*` also set as `VAULT_*`. If both are set, the value of `BAO_*` wins.
  */
-export function withVaultNames(env: Environment): Environment {
+function withVaultNames(env: Environment): Environment {
   const baoVariables = Object.entries(env).filter(([name, value]) => name.startsWith('BAO_') && value);
   if (baoVariables.length === 0) return env;
   return {

@@ -49,8 +49,8 @@ export function resolveKeys(block: Block, diagnostics: Diagnostics): ReadonlyMap
 
 /**
  * Returns the later of two entries for the same key, with the fields of both if they are objects. Entries
- * from different files are never merged. The result only names one file, so a field from another user's file
- * could look as if root had written it.
+ * from different files are never merged. The result only names one file, so a message about a field could
+ * name the wrong one.
  */
 function mergeObjects(previous: Entry | undefined, entry: Entry): Entry {
   if (previous?.file !== entry.file || !isRecord(previous.value) || !isRecord(entry.value)) return entry;

@@ -75,11 +75,6 @@ async function getSecretValue(
   context: StoreContext,
   signal: AbortSignal,
 ): Promise<FetchResult> {
-  if (context.isUntrusted && !accessKeys)
-    return refused(
-      'root does not use its own AWS credentials, because another user can change this reference',
-      'also set this key in /etc/vault-snapshotd/recovery.json, which only root can change',
-    );
   if (endpoint && !/^https?:\/\//.test(endpoint))
     return refused('AWS_ENDPOINT_URL is not an http or https URL', 'write it with https://');
 

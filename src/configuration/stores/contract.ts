@@ -33,11 +33,6 @@ export interface StoreContext {
   readonly proxyEnv: Environment;
   /** The path of a file with additional trusted CAs. */
   readonly caCert: string | undefined;
-  /**
-   * True if this process runs as root, and another user can change the reference. Then `env` only has that
-   * user's variables, and the store must not use any other credentials.
-   */
-  readonly isUntrusted: boolean;
 }
 
 /** One secret in a store. */

@@ -108,9 +108,7 @@ class InfisicalClient {
   }
 
   #missingCredentials(): FetchFailure {
-    const advice = this.#context.isUntrusted
-      ? 'set them in snapshot.env. Root does not use its own variables, because another user can change this reference'
-      : 'set them in the .env file that is named like the configuration, such as snapshot.env';
+    const advice = 'set them in the .env file that is named like the configuration, such as snapshot.env';
     return refused(`${CLIENT_ID} or ${CLIENT_SECRET} is not set`, advice);
   }
 

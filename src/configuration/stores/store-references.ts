@@ -1,6 +1,6 @@
 import type { Environment, SecretSource } from '../../base/secret.ts';
 import type { Clock } from '../../base/time/clock.ts';
-import type { SecretAccess, StoreReference } from '../secret-reference.ts';
+import type { StoreReference } from '../secret-reference.ts';
 import { CachedSecret } from './cached-secret.ts';
 import type { RemoteSecret } from './contract.ts';
 import { fetchSecret, selectValue, toSecretError } from './fetch-secret.ts';
@@ -15,7 +15,8 @@ interface SharedSettings {
 interface ReferenceSite {
   /** The configuration key, such as `aws_storage.secret_access_key`. */
   readonly key: string;
-  readonly access: SecretAccess;
+  /** The cluster's variables, including those from its environment files. */
+  readonly env: Environment;
   /** The value of the top-level key `ca_cert`. */
   readonly caCert: string | undefined;
   readonly isNeverCached: boolean;
@@ -33,17 +34,13 @@ export class StoreReferences {
 
   open({ store, fields }: StoreReference, site: ReferenceSite): SecretSource {
     const { proxyEnv, clock } = this.#settings;
-    const { key, isNeverCached } = site;
-    const { env, reader, ignoresGeneralCa } = site.access;
-    const caCert = ignoresGeneralCa ? undefined : site.caCert;
-    const remote = store.open(fields, { env, proxyEnv, caCert, isUntrusted: reader !== undefined });
+    const { key, env, caCert, isNeverCached } = site;
+    const remote = store.open(fields, { env, proxyEnv, caCert });
 
     const name = `${store.name} ${remote.name}`;
     const origin = remote.jsonKey === undefined ? name : `${name} (${remote.jsonKey})`;
     if (isNeverCached) return { origin, read: () => readUncached(name, remote, clock) };
-    // The cache key includes the user. Otherwise, a reference that another user has written could get a
-    // secret that root has fetched with root's credentials.
-    const cacheKey = JSON.stringify([store.name, remote.location, reader?.uid]);
+    const cacheKey = JSON.stringify([store.name, remote.location]);
     const secret = new CachedSecret({ key, name, origin, cacheKey, remote, clock });
     this.cachedSecrets.push(secret);
     return secret;

@@ -2,10 +2,11 @@
 // namespaces that separate it from the network and from this host's files are built in isolation.ts.
 
 import { realpathSync, statSync } from 'node:fs';
-import { readFile, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { isFileSystemError } from '../../base/file-system.ts';
-import { findUntrustedOwner } from '../../base/user.ts';
+import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
+import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import { maskSecrets, reasonOf, SnapshotError } from '../../errors.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
 import {
@@ -35,15 +36,12 @@ export async function readStanzas(
   file: string | undefined,
   allowedAddresses: readonly string[] | undefined,
   needsKms: boolean,
+  trustedUsers: TrustedUsers,
 ): Promise<Stanzas> {
   // No other user may control this file, because the server gets access to every file that the stanzas name.
-  if (file && (await findUntrustedOwner(file)))
-    throw new SnapshotError('config_invalid', `drill.seal_file: ${file}: another user can change it`, {
-      advice: 'copy its stanzas to a file in /etc/vault-snapshotd, which only root can change',
-    });
-
-  const reading = file === undefined ? Promise.resolve('') : readFile(file, 'utf8');
+  const reading = file === undefined ? Promise.resolve('') : readTrustedFile(file, trustedUsers).then(String);
   const fileText = await reading.catch((error: unknown) => {
+    if (error instanceof UntrustedFile) return refuseUntrustedFile(error);
     // The file may be missing if the snapshot needs no KMS. The configured path can contain "{cluster}", so
     // that each cluster has a separate file, and a cluster without a KMS might have no such file.
     if (!needsKms && isFileSystemError(error, 'ENOENT')) return '';

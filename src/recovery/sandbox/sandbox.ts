@@ -18,7 +18,8 @@ import { isDeepStrictEqual } from 'node:util';
 import { anySignal } from '../../base/async/timeout.ts';
 import { requireSpace, usableSpaceAt } from '../../base/file-system.ts';
 import type { Secret } from '../../base/secret.ts';
-import { requireTrustedProgram } from '../../configuration/root-rule.ts';
+import { requireTrustedProgram } from '../../base/users/path-owner.ts';
+import { trustedUsersOf } from '../../base/users/trusted-file.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import { authenticate, readCredentials } from '../../vault/auth/login.ts';
 import { connect } from '../../vault/http/server.ts';
@@ -147,7 +148,7 @@ async function withOwnServer<Result>(
   // such check, because root has named it on the command line.
   if (host.isRoot && !recovery.binary)
     await requireTrustedProgram('drill.server', configuredBinary ?? binary);
-  const stanzas = await readStanzas(seal_file, allow, needsKms);
+  const stanzas = await readStanzas(seal_file, allow, needsKms, trustedUsersOf(host));
   requireSpace(stateDirectory, 'spool_failed', await usableSpaceAt(stateDirectory), COPIES_ON_DISK * bytes);
 
   const directory = await makeServerDirectory(stateDirectory, host);
@@ -200,7 +201,7 @@ async function withExternalServer<Result>(
 ): Promise<Result> {
   const { loaded, host, stateDirectory, print, signal } = recovery;
   const { seal_file, allow } = loaded.values.drill;
-  const { targets: allowedAddresses } = await readStanzas(seal_file, allow, needsKms);
+  const { targets: allowedAddresses } = await readStanzas(seal_file, allow, needsKms, trustedUsersOf(host));
 
   const directory = await makeServerDirectory(stateDirectory, host);
   const connection = connect(url, loaded.values.tls);

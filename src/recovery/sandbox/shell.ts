@@ -117,19 +117,11 @@ async function installHelpers(binDirectory: string, serverBinary: string | undef
  * Returns the operator's environment, with variables such as VAULT_ADDR renamed to LIVE_ADDR. If the operator
  * has not set the URL or the CA certificate, they come from the configuration.
  */
-function moveSettingsToLiveVariables({ host, loaded, print }: Recovery): Record<string, string | undefined> {
+function moveSettingsToLiveVariables({ host, loaded }: Recovery): Record<string, string | undefined> {
   const { addr, tls } = loaded.values;
-  // In the shell, `live vault …` sends the operator's saved token to the live cluster's URL. So ignore a
-  // configured URL that another user can change: that user could steal the token.
-  const untrustedOrigin = loaded.untrustedAddressOrigin;
-  if (untrustedOrigin)
-    print(
-      `${untrustedOrigin}: addr: "live" ignores this URL, because another user can change it, and uses your VAULT_ADDR`,
-    );
-
   const env: Record<string, string | undefined> = {
     ...host.env,
-    LIVE_ADDR: untrustedOrigin ? undefined : [addr].flat()[0],
+    LIVE_ADDR: [addr].flat()[0],
     LIVE_CACERT: tls.ca_cert,
   };
   for (const name of CLIENT_VARIABLES) {

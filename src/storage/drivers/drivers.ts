@@ -3,7 +3,7 @@
 // driver, adds timeouts and translates those errors. This file lists the drivers and opens a destination with
 // the right driver.
 //
-// - `local.ts`, `sftp/` and `ftps/` store files in a directory. They only provide file access, which
+// - `local/`, `sftp/` and `ftps/` store files in a directory. They only provide file access, which
 //   `directory-driver.ts` turns into a driver. `file-server.ts` has the configuration keys and the connection
 //   pool that SFTP and FTPS share.
 // - `s3/`, `gcs/` and `azure/` store objects in a bucket, with the SDK of each cloud. They share
@@ -15,12 +15,12 @@
 
 import { keyPrefix } from '../../base/object-key.ts';
 import type { KeyDefinitions, Values } from '../../configuration/keys/key-definition.ts';
-import type { Driver, DriverDefinition, DriverDeps } from '../contract.ts';
+import type { DriverDefinition, DriverDeps } from '../contract.ts';
 import { Storage } from '../storage.ts';
 import { azure } from './azure/azure.ts';
 import { ftps } from './ftps/ftps.ts';
 import { gcs } from './gcs/gcs.ts';
-import { local } from './local.ts';
+import { local } from './local/local.ts';
 import { restic } from './restic/restic.ts';
 import { s3 } from './s3/s3.ts';
 import { sftp } from './sftp/sftp.ts';
@@ -37,18 +37,16 @@ export const DRIVERS_BY_NAME: ReadonlyMap<string, DriverDefinition> = new Map(
 
 /**
  * Returns the `Storage` of a destination, and says where its snapshots are. Nothing connects until the
- * storage is used. `settings` has the values of the driver's configuration keys. If this process should not
- * open the destination itself, `openElsewhere` returns the driver to use instead.
+ * storage is used. `settings` has the values of the driver's configuration keys.
  */
 export function openDestination(
   name: string,
   definition: DriverDefinition,
   settings: Values<KeyDefinitions>,
   deps: DriverDeps,
-  openElsewhere: () => Promise<Driver | undefined> = async () => undefined,
 ) {
   const onTime = (time: Date) => storage.compareClock(time);
-  const open = async () => (await openElsewhere()) ?? (await definition.open(settings, { ...deps, onTime }));
+  const open = () => definition.open(settings, { ...deps, onTime });
   const storage = new Storage(name, definition.kind, deps, open);
   return {
     storage,

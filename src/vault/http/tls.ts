@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls';
 import { unlessFileSystemHangs } from '../../base/file-system.ts';
 import { secureContexts } from '../../base/http/authorities.ts';
-import { readRegularFile } from '../../base/user.ts';
+import { readRegularFile } from '../../base/users/trusted-file.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
 

@@ -1,7 +1,7 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { Clock } from '../../../src/base/time/clock.ts';
-import type { User } from '../../../src/base/user.ts';
+import type { TrustedUsers } from '../../../src/base/users/trusted-file.ts';
 import type { ConfigurationWarning } from '../../../src/configuration/diagnostics.ts';
 import { load } from '../../../src/configuration/load.ts';
 import { SnapshotError } from '../../../src/errors.ts';
@@ -20,7 +20,7 @@ interface Options {
   /** File modes by path. The default is 0600. */
   readonly modes?: Readonly<Record<string, number>>;
   readonly clock?: Clock;
-  findUntrustedOwner?(path: string): Promise<User | undefined>;
+  readonly trustedUsers?: TrustedUsers;
 }
 
 /**

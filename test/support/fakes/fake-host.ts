@@ -11,12 +11,14 @@ export class FakeHost implements Host {
   readonly argv: readonly string[];
   readonly env: Readonly<Record<string, string | undefined>>;
   readonly pid = 4711;
+  readonly uid = process.getuid!();
   readonly isRoot = false;
   readonly command: readonly string[] = [];
   readonly hostname = 'vault-0';
   readonly clock: Clock;
   readonly homeDirectory: string;
   readonly userName = 'ada';
+  readonly operator = 'ada';
   readonly logger: string;
   readonly logSocket: string;
   readonly terminal: TerminalControl = { setEcho: () => this.isStdinTerminal, readPendingInput: () => '' };

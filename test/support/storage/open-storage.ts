@@ -7,6 +7,7 @@ import type { Driver, DriverDeps } from '../../../src/storage/contract.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { Storage } from '../../../src/storage/storage.ts';
 import { openSecret } from '../configuration/open-secret.ts';
+import { FakeHost } from '../fakes/fake-host.ts';
 import { confineDriver } from './confine-driver.ts';
 
 /** Describes a destination. It is plain data, so that a test can pass it to another process as JSON. */
@@ -27,6 +28,8 @@ export interface DestinationOptions {
   readonly onAdapted?: (message: string) => void;
   /** The driver treats this prefix as the whole bucket, and cannot reach anything outside it. */
   readonly root?: KeyPrefix;
+  /** The command that starts the program. With this, the driver takes the precautions of root. */
+  readonly rootCommand?: readonly string[];
 }
 
 export function openStorage(
@@ -57,12 +60,14 @@ export function depsOf({
   aheadMs = 0,
   stateDirectory = '/nowhere',
   onAdapted = () => undefined,
+  rootCommand,
 }: DestinationOptions): DriverDeps {
   return {
     caCert,
     idleMs,
     isDeleted,
     onAdapted,
+    rootHost: rootCommand && Object.assign(new FakeHost({}), { command: rootCommand }),
     ...(pageSize !== undefined && { pageSize }),
     env: { PATH: process.env.PATH, ...env },
     processes: {

@@ -217,9 +217,9 @@ describe('root, with a configuration that another user can change', () => {
     const settings = { addr: vault.address, local_storage: { path: directory }, notify: { webhook } };
     await writeFile(join(directory, 'snapshot.json'), JSON.stringify(settings));
     await writeFile(join(directory, 'snapshot.env'), toEnvFile(userEnv));
-    await chown(directory, NOBODY, NOBODY);
+    for (const name of ['.', 'snapshot.json']) await chown(join(directory, name), NOBODY, NOBODY);
     const args = ['check', '--send-alert', '--config', join(directory, 'snapshot.json')];
-    const { stdout } = await runProgram(args, { HOME: parent, ...rootEnv });
+    const { stdout } = await runProgram(args, { STATE_DIRECTORY: join(parent, 'state'), ...rootEnv });
     return { stdout, received: receiver.received.map(({ headers }) => headers['x-secret']) };
   }
 
@@ -230,23 +230,6 @@ describe('root, with a configuration that another user can change', () => {
     expect(received).toEqual([]);
     expect(infisical.requests).toEqual([]);
     expect(stdout).toContain('root does not use its own AWS credentials');
-  });
-
-  it("does not give that user's reference the value that it has cached for its own", async () => {
-    const infisical = await FakeInfisical.start({ 'prod/TOKEN': 'hidden' });
-    const files = {
-      'recovery.json': { base: 'theirs.json', identity: infisicalReference('TOKEN') },
-      'theirs.json': { local_storage: { path: '/srv/snapshots' }, token: infisicalReference('TOKEN') },
-      'theirs.env': toEnvFile({ ...infisical.env, INFISICAL_UNIVERSAL_AUTH_CLIENT_SECRET: 'guessed' }),
-    };
-    // Only root can read these files, so the test uses root's IDs for the other user.
-    const findUntrustedOwner = async (path: string) =>
-      path.includes('/theirs.') ? { uid: 0, gid: 0 } : undefined;
-    const loaded = await writeAndLoad(files, { env: infisical.env, findUntrustedOwner });
-    if (typeof loaded === 'string') throw new Error(loaded);
-
-    expect((await loaded.values.identity?.read())?.reveal()).toBe('hidden');
-    await expect(loaded.values.token?.read()).rejects.toThrow('rejected the login');
   });
 
   it("uses the credentials in that user's snapshot.env", async () => {

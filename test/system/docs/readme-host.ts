@@ -42,6 +42,7 @@ exec /usr/lib/setpriv-as-root --reuid=0 --regid=0 --clear-groups env -i PATH=/us
  */
 export class ReadmeHost {
   readonly system: BootedSystemd;
+  unsealKey = '';
   #token = '';
 
   private constructor(system: BootedSystemd) {
@@ -114,7 +115,8 @@ export class ReadmeHost {
       await this.must('vault operator init -key-shares=1 -key-threshold=1 -format=json'),
     );
     this.#token = keys.root_token;
-    await this.must(`vault operator unseal ${keys.unseal_keys_hex[0]}`);
+    this.unsealKey = keys.unseal_keys_hex[0];
+    await this.must(`vault operator unseal ${this.unsealKey}`);
     await until('Vault to become active', () => this.must('vault policy list'));
   }
 

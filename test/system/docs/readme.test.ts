@@ -46,10 +46,21 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
       'run this command with sudo',
     );
   await expectOwnDaemonToBeFound(host);
+  await expectRecoveryToWork(host);
   await host.must('sudo systemctl stop vault-snapshotd && sudo journalctl --sync');
   expect(await host.must('sudo journalctl --unit vault-snapshotd --priority warning --quiet')).toBe('');
   await expectSnapshotsToOutliveState(host, rows[0].name);
 });
+
+/** The README's setup is enough for a recovery, although the user `vault` owns /etc/vault.d. */
+async function expectRecoveryToWork(host: ReadmeHost): Promise<void> {
+  await host.must('vault secrets enable -path=app kv && vault kv put app/db password=old');
+  await host.must('sudo vault-snapshotd snapshot && vault kv delete app/db');
+  await host.must(`(umask 077; echo ${host.unsealKey} >keys)`);
+  await host.must('sudo VAULT_TOKEN=$VAULT_TOKEN vault-snapshotd recover app/db --yes --keys keys');
+  expect(await host.must('vault kv get -field=password app/db')).toBe('old');
+  expect(await host.must('sudo vault-snapshotd check')).not.toContain('refuse');
+}
 
 /** Deleting the state directory neither deletes a snapshot, nor hides that one is missing. */
 async function expectSnapshotsToOutliveState(host: ReadmeHost, name: string): Promise<void> {

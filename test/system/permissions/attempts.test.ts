@@ -1,9 +1,10 @@
 // Attacks on recoveries and on commands that root runs. There are two attackers: a thief, who has stolen the
 // credentials of a destination, and another user of the same host. Most tests use a fake Vault, and some a
-// real one. See also root-rule.test.ts.
+// real one. See also untrusted-files.test.ts.
 
 import { execFile, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
+import { once } from 'node:events';
 import { watch } from 'node:fs';
 import {
   chmod,
@@ -23,7 +24,6 @@ import {
 import { createServer } from 'node:http';
 import { dirname, join } from 'node:path';
 import { Readable } from 'node:stream';
-import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { gunzipSync } from 'node:zlib';
 import { afterAll, beforeAll, expect, it } from 'vitest';
@@ -50,6 +50,7 @@ import { ok, SEAL_STATUS } from '../../support/fixtures/vault-client-fixture.ts'
 import { NOBODY } from '../../support/helpers/child.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
+import { until } from '../../support/helpers/wait.ts';
 import { BUNDLE_COMMAND } from '../../support/program/program.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
@@ -168,7 +169,14 @@ afterAll(() => source && removeVault(source));
 async function runIn(cwd: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
   const [program, ...programArgs] = [...BUNDLE_COMMAND, ...args];
   const PATH = `${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`;
-  const running = promisify(execFile)(program!, programArgs, { cwd, env: { PATH, HOME: cwd, ...env } });
+  // If root switches to another user, it creates that user's state directory beside its own.
+  const stateParent = await scratchDirectory();
+  await chmod(stateParent, 0o755);
+  const state = { STATE_DIRECTORY: join(stateParent, 'state') };
+  const running = promisify(execFile)(program!, programArgs, {
+    cwd,
+    env: { PATH, HOME: cwd, ...state, ...env },
+  });
   return await running.catch((error: { readonly stdout: string; readonly stderr: string }) => error);
 }
 
@@ -324,6 +332,16 @@ async function createSharedHost() {
   return { fixture, theirDirectory };
 }
 
+async function writeAsOtherUser(path: string, text: string): Promise<void> {
+  await writeFile(path, text);
+  await chown(path, NOBODY, NOBODY);
+}
+
+async function linkAsOtherUser(target: string, path: string): Promise<void> {
+  await symlink(target, path);
+  await lchown(path, NOBODY, NOBODY);
+}
+
 const ATTACKS_BY_OTHER_USER: Readonly<Record<string, () => Promise<void>>> = {
   'another user puts a file with the name of a snapshot where root works': async () => {
     const fixture = await createBucketFixture(false);
@@ -464,11 +482,11 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
     await writeFile(server!, '#!/bin/sh\n: >"$0.started"\n', { mode: 0o755 });
     await writeFile(secret!, '{"retain": 1}', { mode: 0o600 });
     const settings = { drill: { server }, local_storage: { path: fixture.folderOf('local') } };
-    await writeFile(config!, JSON.stringify(settings));
+    await writeAsOtherUser(config!, JSON.stringify(settings));
     const drill = await runIn('/', ['drill', '--config', config!]);
-    expect(drill.stderr).toContain('drill.server: ignored, because another user can change this file');
-    await writeFile(config!, JSON.stringify({ ...settings, base: secret }));
-    const extended = await runIn('/', ['drill', '--config', config!]);
+    expect(drill.stderr).toContain(`${config}: not trusted`);
+    await writeAsOtherUser(config!, JSON.stringify({ ...settings, base: secret }));
+    const extended = await runIn('/', ['list', '--config', config!]);
     expect(extended.stderr).toContain(`${secret}: permission denied`);
     expect(await readdir(theirDirectory)).not.toContain('bao.started');
   },
@@ -478,7 +496,7 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
     const [config, binary] = ['snapshot.json', 'restic'].map((name) => join(theirDirectory, name));
     await writeFile(binary!, `#!/bin/sh\nid -u >>${theirDirectory}/users\necho '[]'\n`, { mode: 0o755 });
     const restic_storage = { repository: 's3:http://127.0.0.1:1/b', password: 'given', binary };
-    await writeFile(
+    await writeAsOtherUser(
       config!,
       JSON.stringify({ addr: (await startFakeLeader()).address, token: 'given', restic_storage }),
     );
@@ -499,31 +517,31 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
   'another user reads the terminal where root types keys': async () => {
     const { fixture, theirDirectory } = await createSharedHost();
     expect(await filesOfService(fixture, 'list')).not.toContain('/dev/pts');
-    // The secret is a named pipe, so that the process that reads it waits for the thief.
-    const secret = join(theirDirectory, 'secret');
-    await promisify(execFile)('mkfifo', ['--mode=0666', secret]);
-    const config = join(theirDirectory, 'snapshot.json');
+    // The other user's process either runs the whole command, or only accesses the destination.
     const settings = {
       addr: (await startFakeLeader()).address,
-      token: { file: secret },
+      token: 'given',
       local_storage: { path: theirDirectory },
     };
-    await writeFile(config, JSON.stringify(settings));
-    const thief = spawn(process.execPath, ['-e', FIND_TERMINALS, secret], {
-      uid: NOBODY,
-      gid: NOBODY,
-      detached: true,
-      stdio: ['ignore', 'pipe', 'inherit'],
-    });
-    const thiefOutput = text(thief.stdout);
-    const command = [...BUNDLE_COMMAND, 'snapshot', '--config', config].join(' ');
-    const { stdout } = await promisify(execFile)('script', ['-qec', command, '/dev/null']);
-    thief.kill('SIGKILL');
-    expect(stdout).toContain('raft_snapshot-');
-    const processes = await thiefOutput;
-    expect(processes).toContain('head\n');
-    expect(processes).toContain('vault-snapshotd\n');
-    expect(processes).not.toContain('terminal');
+    const theirConfig = join(theirDirectory, 'snapshot.json');
+    await writeAsOtherUser(theirConfig, JSON.stringify(settings));
+    await fixture.configure(settings);
+    for (const config of [theirConfig, fixture.config]) {
+      const command = ['exec', ...BUNDLE_COMMAND, '--config', config].join(' ');
+      const terminal = spawn('script', ['-qec', command, '/dev/null'], {
+        env: { PATH: process.env.PATH, STATE_DIRECTORY: join(fixture.home, 'state') },
+      });
+      onTestFinished(() => void terminal.kill('SIGKILL'));
+      const pid = await until('a process of the other user', async () => {
+        const rootsPid = await findChild(terminal.pid!, 0);
+        return await findChild(rootsPid, NOBODY);
+      });
+      const { stdout } = await promisify(execFile)('sh', ['-c', `ps -o tty= ${pid}; ls -l /proc/${pid}/fd`]);
+      expect(stdout).toMatch(/^\?\n/);
+      expect(stdout).not.toContain('/dev/pts');
+      terminal.stdin.write(CTRL_C);
+      await once(terminal, 'exit');
+    }
   },
 
   'another user names a secret of root in the configuration': async () => {
@@ -531,7 +549,7 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
     const vault = await startFakeLeader();
     const secret = join(theirDirectory, '../secret');
     await writeFile(secret, 'of-root', { mode: 0o640 });
-    await symlink(secret, join(theirDirectory, 'link'));
+    await linkAsOtherUser(secret, join(theirDirectory, 'link'));
     // Root works here. Only the directory above protects it, like /root.
     const cwd = join(await scratchDirectory(), 'work');
     await mkdir(cwd);
@@ -549,7 +567,7 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
       notify: { webhook },
       local_storage: { path: theirDirectory },
     };
-    await writeFile(config, JSON.stringify(settings));
+    await writeAsOtherUser(config, JSON.stringify(settings));
     const { stdout } = await runIn(cwd, ['check', '--send-alert', '--config', config], { SECRET: 'of-root' });
     expect(JSON.stringify(vault.requests)).not.toContain('of-root');
     expect(stdout.match(/\(secret_unavailable\)/g)).toHaveLength(references.length + 1);
@@ -573,24 +591,27 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
     onTestFinished(() => rootBucket.stop());
     onTestFinished(() => theirBucket.stop());
     const base = join(theirDirectory, 'snapshot.json');
-    await writeFile(base, JSON.stringify({ addr: (await startFakeLeader()).address, token: 'given' }));
-    await writeFile(join(theirDirectory, 'snapshot.env'), `AWS_ENDPOINT_URL=${theirBucket.endpoint}\n`);
+    await writeAsOtherUser(base, JSON.stringify({ addr: (await startFakeLeader()).address, token: 'given' }));
+    await writeAsOtherUser(
+      join(theirDirectory, 'snapshot.env'),
+      `AWS_ENDPOINT_URL=${theirBucket.endpoint}\n`,
+    );
     const login = { access_key_id: 'id', secret_access_key: 'key' };
     const aws_storage = { s3_bucket: 'b', s3_force_path_style: true, ...login };
     await writeFile(fixture.config, JSON.stringify({ base, aws_storage }));
     const variables = { AWS_ENDPOINT_URL: rootBucket.endpoint };
-    const { stdout } = await runIn('/', ['snapshot', '--config', fixture.config], variables);
-    expect(stdout).toContain(rootBucket.endpoint);
-    expect(theirBucket.objects.size).toBe(0);
+    const { stderr } = await runIn('/', ['snapshot', '--config', fixture.config], variables);
+    expect(stderr).toContain(`${fixture.config}: permission denied`);
+    expect(theirBucket.requests).toEqual([]);
   },
 
   'another user replaces the configuration with a link or a pipe': async () => {
     const { fixture, theirDirectory } = await createSharedHost();
     const config = join(theirDirectory, 'snapshot.json');
-    await symlink(fixture.config, config);
+    await linkAsOtherUser(fixture.config, config);
     expect((await runIn('/', ['list', '--config', config])).stderr).toContain('permission denied');
     await rm(config);
-    await promisify(execFile)('mkfifo', [config]);
+    await promisify(execFile)('mkfifo', [config], { uid: NOBODY });
     for (const command of ['status', 'list']) {
       const limited = ['--signal=KILL', '60', ...BUNDLE_COMMAND, command, '--config', config];
       await expect(promisify(execFile)('timeout', limited)).rejects.toMatchObject({ signal: null });
@@ -636,32 +657,12 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
   },
 };
 
-/**
- * This script prints the name of each process of its user, and whether it has a terminal. It also writes a
- * token to whoever reads the pipe.
- */
-const FIND_TERMINALS = `const fs = require('node:fs');
-const seen = new Set();
-const look = () => {
-  for (const pid of fs.readdirSync('/proc').filter((name) => Number(name) && Number(name) !== process.pid))
-    try {
-      const files = fs.readdirSync('/proc/' + pid + '/fd').map((fd) => fs.readlinkSync('/proc/' + pid + '/fd/' + fd));
-      const [, name, rest] = /\\((.*)\\) (.*)/.exec(fs.readFileSync('/proc/' + pid + '/stat', 'latin1'));
-      const hasTerminal = rest.split(' ')[4] !== '0' || files.some((file) => file.startsWith('/dev/pts'));
-      const line = name + (hasTerminal ? ' with a terminal' : '');
-      if (!seen.has(line)) console.log(line);
-      seen.add(line);
-    } catch {}
-};
-for (;;) {
-  look();
-  try {
-    const pipe = fs.openSync(process.argv[1], fs.constants.O_WRONLY | fs.constants.O_NONBLOCK);
-    look();
-    fs.writeSync(pipe, 'token');
-    fs.closeSync(pipe);
-  } catch {}
-}`;
+const CTRL_C = '\x03';
+
+/** Returns the ID of the child process that runs as this user. Rejects if there is none. */
+async function findChild(parent: number, uid: number): Promise<number> {
+  return Number((await promisify(execFile)('pgrep', ['--parent', `${parent}`, '--euid', `${uid}`])).stdout);
+}
 
 /** Runs a command with a copy of /etc, which `prepare` can change. */
 async function inOwnEtc({ home }: Pick<CliFixture, 'home'>, prepare: string, ...command: readonly string[]) {
@@ -690,34 +691,35 @@ const ATTEMPTS = { ...ATTACKS_BY_THIEF, ...ATTACKS_BY_OTHER_USER };
 it.each(Object.entries(ATTEMPTS))('blocks the attack if %s', (_, attempt) => attempt());
 
 const HTTPS = 'addr: https://127.0.0.1:1';
-const K8S = 'vault_auth_role: a\nvault_auth_options.jwt_path: /etc/shadow';
+const K8S = 'vault_auth_role: a\nvault_auth_options: {jwt_path: /etc/shadow}';
 
-// Root's file is in a directory like /tmp, where the other user has also put "root.env".
+// Root's file is in a directory like /tmp, where the other user can add files. Its base is only that user's if
+// the case has something to write there.
 it.each([
   ['check', `${HTTPS}\nenv_file: THEIRS/key.env`, '', /shadow: permission denied/],
   ['check', `${HTTPS}\ntls: {ca_cert: /dev/null}`, '', /null: not a regular file/],
-  ['check', K8S, 'vault_auth_options: {region: a}', /serviceaccount.token/],
-  ['check', '', 'token_path: THEIRS/link', /link: permission denied/],
-  ['check --offline', '', '', /root.env: ignored/],
-  ['check --settings', 'listen: {address: "unix:/run/docker.sock"}', '', /listen: {}/],
+  ['check', K8S, '', /shadow: permission denied/],
+  ['check', '', 'token_path: THEIRS/link', /root does not follow another user's link/],
+  ['check', '', 'env_file: THEIRS/link', /root does not trust \S+link, because it is a link of/],
+  ['drill', '', 'env_file: THEIRS/key.env', /key.env: not trusted/],
   ['drill', '', 'spool_path: THEIRS', /vault-snapshotd-root: another user can change it/],
-  ['drill', '', 'drill: {server: /bin/true, seal_file: THEIRS/link}', /link: another user can change it/],
+  ['drill', '', 'drill: {server: /bin/true, seal_file: THEIRS/link}', /link: not trusted/],
 ])("blocks the attack on %s if another user writes %j, and root's file adds %j", async (name, base, rootSettings, shown) => {
   const { fixture, theirDirectory } = await createSharedHost();
-  const write = (path: string, text: string) =>
-    writeFile(join(fixture.home, path), text.replaceAll('THEIRS', theirDirectory));
+  const inHome = (path: string) => join(fixture.home, path);
+  const expand = (text: string) => text.replaceAll('THEIRS', theirDirectory);
   await fixture.put(LATEST);
   await chmod(fixture.home, 0o1777);
-  await symlink('/etc/shadow', join(theirDirectory, 'link'));
-  await write('theirs/key.env', 'VAULT_CLIENT_KEY=/etc/shadow\nVAULT_CLIENT_CERT=/etc/ssl/certs');
-  await write('theirs/base.yaml', `retain: 1\n${base}`);
-  await write(
-    'root.yaml',
-    `base: THEIRS/base.yaml\nlocal_storage: {path: ${fixture.home}/local}\n${rootSettings}`,
+  await linkAsOtherUser('/etc/shadow', inHome('theirs/link'));
+  await writeAsOtherUser(
+    inHome('theirs/key.env'),
+    'VAULT_CLIENT_KEY=/etc/shadow\nVAULT_CLIENT_CERT=/etc/ssl/certs',
   );
-  const plant = 'echo VAULT_NAMESPACE=a >root.env; mkdir vault-snapshotd-root';
-  await promisify(execFile)('sh', ['-c', plant], { cwd: fixture.home, uid: NOBODY });
-  const env = { VAULT_ADDR: (await startFakeLeader()).address, STATE_DIRECTORY: await scratchDirectory() };
+  await (base ? writeAsOtherUser : writeFile)(inHome('theirs/base.yaml'), expand(`retain: 1\n${base}`));
+  const rootFile = `base: THEIRS/base.yaml\nlocal_storage: {path: ${inHome('local')}}\n${rootSettings}`;
+  await writeFile(inHome('root.yaml'), expand(rootFile));
+  await promisify(execFile)('mkdir', [inHome('vault-snapshotd-root')], { uid: NOBODY });
+  const env = { VAULT_ADDR: (await startFakeLeader()).address, STATE_DIRECTORY: inHome('state') };
   const { stdout, stderr } = await runIn(fixture.home, [...name.split(' '), '--config', 'root.yaml'], env);
   expect(stdout + stderr).toMatch(shown);
 });
@@ -731,7 +733,7 @@ it('uses a bucket with the configuration and the secrets of another user', async
   const config = join(theirDirectory, 'snapshot.json');
   const bucketSettings = { s3_bucket: 'b', s3_endpoint: bucket.endpoint, s3_force_path_style: true };
   const aws_storage = { ...bucketSettings, access_key_id: 'id', secret_access_key: { file: secret } };
-  await writeFile(
+  await writeAsOtherUser(
     config,
     JSON.stringify({ addr: (await startFakeLeader()).address, token: 'given', aws_storage }),
   );

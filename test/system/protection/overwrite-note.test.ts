@@ -72,8 +72,6 @@ it("has the same notes if root checks another user's configuration", async () =>
   const ftps = await stoppedAtEnd(startVsftpd());
   const sftp = await stoppedAtEnd(startRclone());
   const { directory, config } = await createProgramFixture(vault.address, role, {
-    // Root would ignore this key in another user's file.
-    spool_path: undefined,
     sftp_storage: sftpDestination(sftp).block,
     ftps_storage: { ...ftpsDestination(ftps).block, ca_cert: ftps.caFile },
   });

@@ -185,7 +185,7 @@ describe('restricted credentials', () => {
     const policy = allowOnly(['PutObject', 'GetObject', 'ListBucket', 'DeleteObject']);
     const bucket = await TestBucket.create(minio, { hasLocks: true });
     const settings = bucket.settings({ ...LOCK, ...(await bucket.credentialsFor(policy)) });
-    const { fixture, check } = await createProofHost(cluster, { ...settings, spool_path: undefined });
+    const { fixture, check } = await createProofHost(cluster, settings);
     for (const path of [fixture.directory, fixture.config]) await chown(path, NOBODY, NOBODY);
 
     expect(await check()).toMatchObject({
@@ -251,11 +251,7 @@ describe('S3', () => {
   it('notes credentials that can bypass the lock on SeaweedFS, also if root checks for another user', async () => {
     const seaweedfs = await sharedSeaweedfs();
     const bucket = await TestBucket.create(seaweedfs, { hasLocks: true });
-    // Root would ignore `spool_path` in another user's file.
-    const { fixture, check } = await createProofHost(cluster, {
-      ...bucket.settings(LOCK),
-      spool_path: undefined,
-    });
+    const { fixture, check } = await createProofHost(cluster, bucket.settings(LOCK));
     for (const path of [fixture.directory, fixture.config]) await chown(path, NOBODY, NOBODY);
 
     expect(await check()).toMatchObject({

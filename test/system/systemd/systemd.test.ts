@@ -295,7 +295,7 @@ describe('a command that root runs', () => {
     expect(stdout).toContain('add "path" to ReadWritePaths= in the systemd unit');
   });
 
-  it('recovers with the configuration of the service, even if another user can change it', async () => {
+  it('recovers with the configuration of the service, even in a directory of another user', async () => {
     await stopService();
     await fixture.system.must('vault-snapshotd', 'snapshot');
     await fixture.system.must('chown', 'nobody', '/etc/vault.d');
@@ -309,6 +309,46 @@ describe('a command that root runs', () => {
     );
     expect(stdout, stderr).toContain('nothing was changed: this was a dry run');
     await fixture.system.must('chown', 'root', '/etc/vault.d');
+  });
+
+  it("runs a configuration of the Lucretius agent that Vault's user owns, and says how to make it root's", async () => {
+    const { system, vault } = fixture;
+    await fixture.prepare(['User=vault', 'Group=vault']);
+    onTestFinished(async () => {
+      await fixture.prepare();
+      await system.must('sh', '-ec', `chown -R root /etc/vault.d; chown ${UNIT}: /srv/vault-snapshots`);
+      await system.must('rm', '-rf', '/var/lib/vault-snapshotd');
+    });
+    const { roleId: role_id, secretId: secret_id } = await appRole(vault);
+    const settings = { addr: vault.address, retain: 72, frequency: '1h', role_id, secret_id };
+    await writeFile(
+      system.path(CONFIG),
+      JSON.stringify({ ...settings, local_storage: { path: '/srv/vault-snapshots' } }),
+    );
+    const likeHashicorp = `useradd --system vault; chown -R vault: /etc/vault.d /srv/vault-snapshots
+      chmod 0600 ${CONFIG}; rm -rf /var/lib/vault-snapshotd`;
+    await system.must('sh', '-ec', likeHashicorp);
+    const restore = () => system.run('env', `VAULT_TOKEN=${vault.rootToken}`, UNIT, 'restore', '--dry-run');
+
+    // Even before the service has ever run, the fix names the group of its user.
+    const checked = await system.must(UNIT, 'check');
+    expect(checked).toContain(
+      `${CONFIG}: recoveries will refuse this file, because it belongs to the user "vault"`,
+    );
+    const [, fix = ''] = /run this as root: (.*)/.exec(checked) ?? [];
+    expect(fix).toContain(`chown -h root:vault ${CONFIG}`);
+
+    await system.must('systemctl', 'start', UNIT);
+    await fixture.untilSnapshot();
+    expect(await system.must(UNIT, 'status')).toContain('leader');
+    expect(await restore()).toMatchObject({
+      code: 5,
+      stderr: expect.stringContaining(`${CONFIG}: not trusted`),
+    });
+
+    await system.must('sh', '-c', `${fix} && systemctl restart ${UNIT}`);
+    expect(await system.must(UNIT, 'check')).not.toContain('refuse');
+    expect((await restore()).stdout).toContain('nothing was changed: this was a dry run');
   });
 
   it('never takes the state directory away from the running daemon', async () => {

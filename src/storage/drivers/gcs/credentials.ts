@@ -4,6 +4,9 @@ import { globalAgent } from 'node:http';
 import type { AuthClient } from 'google-auth-library';
 import * as v from 'valibot';
 import { JsonObject, parseJson, tryParse } from '../../../base/schema.ts';
+import type { SecretSource } from '../../../base/secret.ts';
+import { readTrustedFile, trustedUsersOf } from '../../../base/users/trusted-file.ts';
+import { refuseUntrustedFile } from '../../../configuration/untrusted-file.ts';
 import { SnapshotError, tryOrUndefined } from '../../../errors.ts';
 import type { DriverDeps } from '../../contract.ts';
 import { createSdkAgent } from '../http-agent.ts';
@@ -35,7 +38,7 @@ export async function createAuthHeaderSource(
   // The key file is read for each request, so that a rotated key is used immediately. Without a key, the
   // library uses the identity of the host or pod.
   return async () => {
-    const key = (await credentials_file?.read())?.reveal() ?? '';
+    const key = credentials_file ? await readKeyFile(credentials_file, deps) : '';
     const createLogin = () => {
       const auth = new google.GoogleAuth({ projectId: 'none', scopes: SCOPES, clientOptions: options });
       const client = key === '' ? auth.getClient() : Promise.resolve(clientFromKeyFile(key, options, google));
@@ -44,6 +47,17 @@ export async function createAuthHeaderSource(
     if (cached?.key !== key) cached = { key, headers: withLoginTimeout(createLogin, deps.idleMs) };
     return await cached.headers();
   };
+}
+
+/**
+ * Reads a service account key, or a configuration for workload identity federation. The latter names a file to
+ * read and a URL to send it to, so root only accepts it from a trusted file.
+ */
+async function readKeyFile(source: SecretSource, { rootHost }: DriverDeps): Promise<string> {
+  const { path } = source;
+  const text = (await source.read()).reveal();
+  if (!rootHost || path === undefined || !tryParse(FederationSchema, parseJson(text))) return text;
+  return String(await readTrustedFile(path, trustedUsersOf(rootHost)).catch(refuseUntrustedFile));
 }
 
 const ServiceAccountKeySchema = v.object({

@@ -18,6 +18,7 @@ import {
 import { fieldOf } from '../../../base/fields.ts';
 import { parseJson, tryParse } from '../../../base/schema.ts';
 import type { Environment } from '../../../base/secret.ts';
+import { withoutInheritedFiles } from '../../../base/users/switch-user.ts';
 import { SnapshotError, throwIfAborted } from '../../../errors.ts';
 
 /** Everything that is needed to run restic or rustic on one repository. */
@@ -246,12 +247,13 @@ function startProgram(program: ResticProgram, args: readonly string[], stdin: nu
   const { binary, args: globalArgs, env, user, extraFile } = program;
   const shell = existsSync(SHELL) ? [SHELL, '-c', KILL_WITH_PARENT] : [];
   const [command = '', ...commandArgs] = [...shell, binary, ...globalArgs, ...args];
+  const input = typeof stdin === 'string' ? 'pipe' : stdin;
   const child = spawn(command, commandArgs, {
     ...(user && { ...user, cwd: '/' }),
     env,
     // The program gets its own process group, so that Ctrl-C only reaches our process, and not the program.
     detached: true,
-    stdio: [typeof stdin === 'string' ? 'pipe' : stdin, 'pipe', 'pipe', 'pipe', extraFile ?? 'ignore'],
+    stdio: withoutInheritedFiles([input, 'pipe', 'pipe', 'pipe', extraFile ?? 'ignore']),
   });
   const exited = new Promise<ExitStatus>((resolve) => {
     child.once('error', () => resolve(EXIT_NOT_FOUND));

@@ -36,7 +36,6 @@ export const restic: DriverDefinition<typeof RESTIC_KEYS> = {
   keys: RESTIC_KEYS,
   location: ({ repository, host }) => [repository, host],
   prefix: ({ host }) => keyPrefix(host),
-  program: ({ binary }) => binary,
   open: openRestic,
 };
 

@@ -1,9 +1,12 @@
 // The configuration keys of a restic destination, and the command line and environment that follow from them.
 
+import { statSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Environment } from '../../../base/secret.ts';
-import { findUntrustedOwner, type User } from '../../../base/user.ts';
+import type { User } from '../../../base/users/accounts.ts';
+import { findNonRootOwner, requireTrustedProgram } from '../../../base/users/path-owner.ts';
 import { defineKey, type KeyDefinitions, type Values } from '../../../configuration/keys/key-definition.ts';
-import { SnapshotError } from '../../../errors.ts';
+import { SnapshotError, tryOrUndefined } from '../../../errors.ts';
 import type { DriverDeps } from '../../contract.ts';
 import { type Dialect, RESTIC, type ResticProgram } from './program.ts';
 import { RUSTIC } from './rustic.ts';
@@ -103,7 +106,7 @@ export async function prepareProgram(
   // could redirect root's writes to other files. The program then only inherits PATH, because that user must
   // not see root's environment variables.
   const user =
-    (await findUntrustedRepositoryOwner(repository)) ?? (await findUntrustedRepositoryOwner(hotRepository));
+    deps.rootHost && ((await findRepositoryOwner(repository)) ?? (await findRepositoryOwner(hotRepository)));
   const isInherited = (name: string) => (user ? name === 'PATH' : !NOT_INHERITED.test(name));
   const inheritedEntries = Object.entries(deps.env).filter(([name]) => isInherited(name));
   const certificateEnv = deps.caCert && { SSL_CERT_FILE: deps.caCert, SSL_CERT_DIR: SYSTEM_CERTIFICATES };
@@ -113,6 +116,11 @@ export async function prepareProgram(
     ...configuredEnv,
     TZ: 'UTC',
   };
+
+  if (deps.rootHost) {
+    const path = findInPath(binary, env);
+    if (path) await requireTrustedProgram('binary', path);
+  }
 
   const access = {
     repository: withRestCredentials(repository, env),
@@ -130,10 +138,23 @@ export async function prepareProgram(
   };
 }
 
-/** If this process is root and another user controls the path of a local repository, returns that user. */
-async function findUntrustedRepositoryOwner(repository: string | undefined): Promise<User | undefined> {
+/** Returns the user besides root who controls the path of a local repository, if there is one. */
+async function findRepositoryOwner(repository: string | undefined): Promise<User | undefined> {
   const directory = repository && localDirectoryOf(repository);
-  return directory ? await findUntrustedOwner(directory) : undefined;
+  return directory ? await findNonRootOwner(directory) : undefined;
+}
+
+/** Returns the file that would be started for this program, or undefined if it is not in PATH. */
+function findInPath(program: string, { PATH = '' }: Environment): string | undefined {
+  if (program.includes('/')) return program;
+  const paths = PATH.split(':').map((directory) => join(directory, program));
+  return paths.find(isExecutableFile);
+}
+
+/** Whether root can run this file. Any of its execute bits is enough for that. */
+function isExecutableFile(path: string): boolean {
+  const stats = tryOrUndefined(() => statSync(path));
+  return stats?.isFile() === true && (stats.mode & 0o111) !== 0;
 }
 
 /** Returns the directory of a local repository, or undefined for any other repository. */

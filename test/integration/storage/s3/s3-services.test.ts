@@ -2,7 +2,6 @@
 // replays the responses that others have reported from those services.
 
 import { randomBytes } from 'node:crypto';
-import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { PutObjectCommand } from '@aws-sdk/client-s3';
@@ -10,8 +9,6 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { objectKey } from '../../../../src/base/object-key.ts';
 import { equalPartsFor } from '../../../../src/storage/parts.ts';
-import { openRemote, serveStorage } from '../../../../src/storage/remote/remote.ts';
-import { Storage } from '../../../../src/storage/storage.ts';
 import {
   corruptRequest,
   firstOf,
@@ -27,7 +24,7 @@ import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { adminClient, makeBucket } from '../../../support/servers/storage/s3-server.ts';
 import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
 import { newBucket, s3Destination } from '../../../support/storage/buckets.ts';
-import { type DestinationOptions, depsOf, openStorage } from '../../../support/storage/open-storage.ts';
+import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
 import {
   contentOf,
   KEY,
@@ -108,19 +105,6 @@ describe('a service that rejects checksums', () => {
 
     expect(adaptations).toEqual([USES_MD5]);
     expect(headersOf('complete').at(-1)).toMatchObject({ 'if-none-match': '*' });
-  });
-
-  it('also gets MD5 if root reaches it through the process of another user', async () => {
-    const { storage, adaptations } = await openService([replay(REJECTS_CRC32[0]!)]);
-    const socketPath = join(await scratchDirectory(), 'socket');
-    const helper = serveStorage(async () => storage);
-    await once(helper.listen(socketPath), 'listening');
-    onTestFinished(() => helper.close().closeAllConnections());
-    const open = () => openRemote(socketPath, {}, () => undefined);
-    const remote = new Storage('store', 'aws', depsOf({ kind: 'aws', block: {} }), open);
-    await put(remote, CONTENT);
-    expect(adaptations).toEqual([USES_MD5]);
-    expect(await remote.findLimitations(PREFIX, NEVER_ABORTED)).toEqual([]);
   });
 
   it('still rejects damaged data before it becomes visible', async () => {

@@ -1,43 +1,19 @@
-// The driver for a directory on this host, which can also be a network mount.
-
-import { constants, link, lstat, open, opendir, rename, unlink } from 'node:fs/promises';
-import { dirname, resolve } from 'node:path';
+import { constants, type FileHandle, link, lstat, open, opendir, rename, unlink } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import {
   createFile,
   freeSpaceAt,
   ignoreMissing,
   makeDirectory,
   syncDirectory,
-} from '../../base/file-system.ts';
-import { defineKey, type KeyDefinitions } from '../../configuration/keys/key-definition.ts';
-import { SnapshotError } from '../../errors.ts';
-import type { DriverDefinition, FileStats } from '../contract.ts';
-import { createDirectoryDriver, type FileAccess } from './directory-driver.ts';
+} from '../../../base/file-system.ts';
+import { SnapshotError } from '../../../errors.ts';
+import type { FileStats } from '../../contract.ts';
+import type { FileAccess } from '../directory-driver.ts';
 
-const keys = {
-  path: defineKey(
-    'path',
-    'Directory for the snapshots. If it is on a separate mount, add `RequiresMountsFor=` to the systemd unit. Otherwise, snapshots go to the root disk while nothing is mounted.',
-    { required: true, example: '/var/backups/vault-snapshotd' },
-  ),
-} as const satisfies KeyDefinitions;
+export const CHUNK_BYTES = 256 * 1024;
 
-export const local: DriverDefinition<typeof keys> = {
-  kind: 'local',
-  block: 'local_storage',
-  keys,
-  hasConditionalWrites: true,
-  // The key `volume` is ignored. It comes from old Helm charts of a fork of the Lucretius agent, which this
-  // daemon replaces.
-  agentKeys: { volume: null },
-  location: ({ path }) => [resolve(path)],
-  open: async ({ path }, { processes }) =>
-    createDirectoryDriver(resolve(path), createDiskAccess(resolve(path)), processes),
-};
-
-const CHUNK_BYTES = 256 * 1024;
-
-function createDiskAccess(root: string): FileAccess {
+export function createDiskAccess(root: string): FileAccess {
   /**
    * Throws if a directory between `root` and `path` is a symbolic link. Otherwise, a user with write access
    * to `root` could make us delete files elsewhere on this host.
@@ -87,8 +63,7 @@ function createDiskAccess(root: string): FileAccess {
     },
 
     async *read(path, size) {
-      const { O_RDONLY, O_NOFOLLOW, O_NONBLOCK } = constants;
-      await using file = await open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK);
+      await using file = await openForReading(path);
       // A small file gets a small buffer, because allocating a large buffer takes longer than reading a
       // manifest.
       const buffer = Buffer.allocUnsafeSlow(Math.min(CHUNK_BYTES, size + 1));
@@ -111,6 +86,10 @@ function createDiskAccess(root: string): FileAccess {
 
     freeSpace: freeSpaceAt,
   };
+}
+
+export async function openForReading(path: string): Promise<FileHandle> {
+  return await open(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
 }
 
 async function statFile(path: string): Promise<FileStats | undefined> {

@@ -3,11 +3,11 @@
 
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { type Host, TERMINAL_WIDTH_VARIABLE } from '../base/host.ts';
-import { buildServiceCommand, SERVICE_UNIT } from '../configuration/service.ts';
-import { SnapshotError } from '../errors.ts';
-import { findConfig } from './clusters/load-configuration.ts';
-import { CONFIG_PATH, type ParsedCommand } from './context.ts';
+import type { Host } from '../../base/host.ts';
+import { buildServiceCommand, SERVICE_UNIT } from '../../configuration/service.ts';
+import { SnapshotError } from '../../errors.ts';
+import { findConfig } from '../clusters/load-configuration.ts';
+import { CONFIG_PATH, type ParsedCommand } from '../context.ts';
 
 /** Exit codes from this value up mean that systemd could not start the command. */
 const FIRST_SYSTEMD_EXIT_CODE = 200;
@@ -27,15 +27,18 @@ const SERVICE_COMMANDS = new Set([
  * Runs the command as the daemon's user in a temporary systemd unit, and returns its exit code. Returns
  * undefined if the command has to run in this process instead.
  */
-export async function runAsService(command: ParsedCommand, host: Host): Promise<number | undefined> {
-  if (!usesServiceConfig(command)) return undefined;
+export async function runAsService(
+  command: ParsedCommand,
+  host: Host,
+  variables: Readonly<Record<string, string>>,
+): Promise<number | undefined> {
+  if (!doesServiceWork(command, host)) return undefined;
   const unit = `vault-snapshotd-by-hand-${host.pid}`;
   const launcher = await buildServiceCommand(host, unit);
   if (!launcher) return undefined;
 
-  const isOnTerminal = host.isStdoutTerminal && host.isStderrTerminal;
-  const terminalArgs = isOnTerminal ? [`--setenv=${TERMINAL_WIDTH_VARIABLE}=${host.columns()}`] : [];
-  const [program = '', ...args] = [...launcher, ...terminalArgs, ...host.command, ...host.argv];
+  const variableArgs = Object.entries(variables).map(([name, value]) => `--setenv=${name}=${value}`);
+  const [program = '', ...args] = [...launcher, ...variableArgs, ...host.command, ...host.argv];
   // Detach the child from this terminal. Otherwise, the daemon's user could read what root types there. As a
   // result, Ctrl-C does not reach the child, so the signals are forwarded to its systemd unit below.
   const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'], detached: true });
@@ -52,13 +55,12 @@ export async function runAsService(command: ParsedCommand, host: Host): Promise<
 }
 
 /**
- * Whether the command can run as the daemon's user. It must use the daemon's configuration file, and no file
- * from the command line. A command with `--keys` never qualifies, because the daemon's user must not get
- * unseal keys.
+ * Whether the command needs the service's settings. It must use the daemon's configuration file, and no file
+ * from the command line. A daemon without a terminal is the service itself.
  */
-function usesServiceConfig({ name, args, flags }: ParsedCommand): boolean {
+function doesServiceWork({ name, args, flags }: ParsedCommand, host: Host): boolean {
   const isServiceConfig = findConfig(flags) === findConfig({ config: CONFIG_PATH });
-  return (
-    SERVICE_COMMANDS.has(name) && isServiceConfig && !flags.keys && !args.some((word) => word.includes('/'))
-  );
+  const isService = name === 'daemon' && !(flags.once || flags.reload || host.isStdinTerminal);
+  const namesFile = args.some((word) => word.includes('/'));
+  return SERVICE_COMMANDS.has(name) && isServiceConfig && !isService && !namesFile;
 }

@@ -1,0 +1,57 @@
+// Runs a command again as another user, without the help of systemd. This process stays root, and only passes
+// on the output and the signals.
+
+import { once } from 'node:events';
+import { isAbsolute, resolve } from 'node:path';
+import type { Host } from '../../base/host.ts';
+import type { Environment } from '../../base/secret.ts';
+import { findAccount, type User } from '../../base/users/accounts.ts';
+import { startAsUser } from '../../base/users/switch-user.ts';
+import { prepareStateDirectoryFor } from '../../configuration/state-directory.ts';
+import { SnapshotError } from '../../errors.ts';
+
+/** The variables of root that the other user gets, because they are no secrets. */
+const PUBLIC_VARIABLES = [
+  /^(PATH|LANG|LC_\w+|TZ|TERM|NO_COLOR|MALLOC_TRIM_THRESHOLD_)$/,
+  // These connect the daemon with its supervisor.
+  /^(JOURNAL_STREAM|NOTIFY_SOCKET|WATCHDOG_USEC|INVOCATION_ID|KUBERNETES_SERVICE_HOST)$/,
+  // These say where the servers are, and how to recognize them.
+  /^(VAULT|BAO)_(ADDR|NAMESPACE|CACERT|CAPATH|TLS_SERVER_NAME|SKIP_VERIFY)$/,
+  /^(AWS_(DEFAULT_)?REGION|NODE_EXTRA_CA_CERTS|SSL_CERT_(FILE|DIR))$/,
+  /^(https?|no)_proxy$/i,
+];
+/** Matches a URL with a user or a password, but not the name of an abstract socket, which begins with "@". */
+const HAS_CREDENTIALS = /.@/;
+
+/** Returns the command's exit code. `config` is the path of the command's configuration file. */
+export async function runAsUser(
+  user: User,
+  config: string,
+  host: Host,
+  variables: Environment,
+): Promise<number> {
+  const env = {
+    ...selectPublicVariables(host.env),
+    ...variables,
+    HOME: (await findAccount(user.uid))?.home ?? '/',
+    STATE_DIRECTORY: await prepareStateDirectoryFor(user, host),
+  };
+  // The other user might be unable to enter our working directory, and would then look for the file in "/".
+  const args = isAbsolute(config) ? host.argv : [...host.argv, '--config', resolve(config)];
+  const child = await startAsUser(user, host, { args, env, directory: resolve('.') });
+
+  child.stdout?.setEncoding('utf8').on('data', host.out);
+  child.stderr?.setEncoding('utf8').on('data', host.err);
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGUSR1'] as const)
+    host.on(signal, () => child.kill(signal));
+
+  await once(child, 'close');
+  if (child.exitCode !== null) return child.exitCode;
+  throw new SnapshotError('stopped', `the process of user ${user.uid} was stopped by ${child.signalCode}`);
+}
+
+function selectPublicVariables(env: Environment): Environment {
+  const isPublic = ([name, value = '']: [string, string | undefined]) =>
+    PUBLIC_VARIABLES.some((pattern) => pattern.test(name)) && !HAS_CREDENTIALS.test(value);
+  return Object.fromEntries(Object.entries(env).filter(isPublic));
+}

@@ -1,0 +1,61 @@
+import { dirname } from 'node:path';
+import { toShellWord } from '../base/text/shell-word.ts';
+import { findGroupName, findUserName } from '../base/users/accounts.ts';
+import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from '../base/users/path-owner.ts';
+import { UntrustedFile } from '../base/users/trusted-file.ts';
+import { SnapshotError } from '../errors.ts';
+import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY } from './service.ts';
+
+/** Why a file is not trusted, and how to change that. */
+export interface Distrust {
+  readonly path: string;
+  /** The end of a sentence that begins with "because". */
+  readonly reason: string;
+  readonly fix: string;
+}
+
+const GROUP_CAN_READ = 0o040;
+
+export async function explainDistrust(file: UntrustedFile): Promise<Distrust> {
+  const fix = `read it, and if it is what you expect, run this as root: ${await buildRepairCommand(file)}`;
+  return { path: file.path, reason: await describeFlaw(file), fix };
+}
+
+/** Rethrows an error. An `UntrustedFile` becomes a refusal that says how to make the file root's. */
+export async function refuseUntrustedFile(error: unknown): Promise<never> {
+  if (!(error instanceof UntrustedFile)) throw error;
+  const { path, reason, fix } = await explainDistrust(error);
+  throw new SnapshotError('refused', `${path}: not trusted, because ${reason}`, { advice: fix });
+}
+
+async function describeFlaw({ stats, flaw, writer }: UntrustedFile): Promise<string> {
+  if (flaw === 'owner') {
+    const owner = `the user "${await findUserName(stats.uid)}"`;
+    return stats.isSymbolicLink() ? `it is a link of ${owner}` : `it belongs to ${owner}`;
+  }
+  if (stats.mode & ALL_CAN_WRITE) return 'all users can write to it';
+  if (writer.gid !== stats.gid) return 'its group, or a user in its ACL, can write to it';
+  return `the group "${await findGroupName(stats.gid)}" can write to it`;
+}
+
+/**
+ * Returns the command after which the file is trusted, and the daemon can still read it if it is the daemon's.
+ * The owner could replace the file with a link before root runs the command. So `chown` gets `-h`, and `chmod`,
+ * which has no such option, only runs if it is needed, and never gives all users a permission.
+ */
+async function buildRepairCommand({ path, stats, flaw }: UntrustedFile): Promise<string> {
+  const file = toShellWord(path);
+  if (stats.isSymbolicLink()) return `chown -h root ${file}`;
+  if (flaw === 'writable') return `chmod go-w ${file}`;
+
+  const daemon = await findDaemonAccount();
+  const isDaemonsFile =
+    isServiceFile(path) || (stats.uid === daemon?.uid && dirname(path) !== PRIVATE_DIRECTORY);
+  const group = daemon && isDaemonsFile ? await findGroupName(daemon.gid) : undefined;
+  const chown = `chown -h root${group ? `:${toShellWord(group)}` : ''} ${file}`;
+
+  const changes: string[] = [];
+  if (group && (stats.mode & GROUP_CAN_READ) === 0) changes.push('g+r');
+  if (stats.mode & (GROUP_CAN_WRITE | ALL_CAN_WRITE)) changes.push('go-w');
+  return changes.length > 0 ? `${chown} && chmod ${changes.join()} ${file}` : chown;
+}

@@ -1,0 +1,612 @@
+// Runs the real program as root, with files that other users can change. See also attempts.test.ts.
+
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { chmod, chown, lchown, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
+import { describe, expect, it } from 'vitest';
+import { startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
+import { createRecoveryFixture } from '../../support/fixtures/recovery-fixture.ts';
+import { NOBODY } from '../../support/helpers/child.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { onTestFinished } from '../../support/helpers/test-end.ts';
+import { until } from '../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../support/program/program.ts';
+import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
+
+const exec = promisify(execFile);
+
+/** The user `daemon` and its group, which every Debian host has. It plays the user `vault`. */
+const OTHER_USER = 1;
+/** The group `disk`, which that user is not in. */
+const DISK_GROUP = 6;
+const ROOT_SECRET = 'secret-of-root';
+const PATH = `${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`;
+
+const OWNED_BY_OTHER_USER = 'it belongs to the user "daemon"';
+
+/**
+ * Creates root's home directory, and in it `theirs/`. That directory and its files belong to the other user.
+ * `vault` records what it receives.
+ */
+async function createFixture() {
+  const home = await scratchDirectory();
+  await chmod(home, 0o755);
+  const theirs = join(home, 'theirs');
+  await mkdir(theirs);
+  await chown(theirs, OTHER_USER, OTHER_USER);
+  const vault = await startFakeLeader();
+  const write = async (name: string, content: string | object, mode = 0o644) => {
+    const path = join(home, name);
+    await mkdir(dirname(path), { recursive: true });
+    await writeFile(path, typeof content === 'string' ? content : JSON.stringify(content), { mode });
+    if (name.startsWith('theirs/')) await chown(path, OTHER_USER, OTHER_USER);
+    return path;
+  };
+  /**
+   * Runs a command and returns everything that it prints. The variable `TYPED` is also sent to its standard
+   * input.
+   */
+  const runCommand = async (
+    [program = '', ...args]: readonly string[],
+    variables: NodeJS.ProcessEnv = {},
+  ) => {
+    const env = { PATH, HOME: home, STATE_DIRECTORY: join(home, 'state'), ...variables };
+    const running = exec(program, args, { cwd: '/', env });
+    running.child.stdin?.end(variables.TYPED);
+    const { stdout, stderr } = await running.catch((error: { stdout: string; stderr: string }) => error);
+    return stdout + stderr;
+  };
+  return {
+    home,
+    theirs,
+    vault,
+    write,
+    runCommand,
+    /** Creates a link of the other user. */
+    async link(target: string, name: string) {
+      await symlink(target, join(home, name));
+      await lchown(join(home, name), OTHER_USER, OTHER_USER);
+      return join(home, name);
+    },
+    destination: { local_storage: { path: join(theirs, 'snapshots') } },
+    received: () => JSON.stringify(vault.requests),
+    run: (command: string, config: string, env?: NodeJS.ProcessEnv) =>
+      runCommand([...BUNDLE_COMMAND, ...command.split(' '), '--config', config], env),
+  };
+}
+
+type Fixture = Awaited<ReturnType<typeof createFixture>>;
+
+/**
+ * Runs a command on a host without D-Bus. The fixture's `theirs/` is mounted at /etc/vault.d, and its `own/`
+ * at /etc/vault-snapshotd.
+ */
+async function runOnHost(
+  { home, runCommand }: Fixture,
+  command: string,
+  env?: NodeJS.ProcessEnv,
+  prefix: readonly string[] = [],
+) {
+  const prepare = `mkdir -p "$1/own"; [ -d "$1/etc" ] || cp -a /etc "$1/etc"; mount --bind "$1/etc" /etc
+    mkdir -p /etc/vault.d /etc/vault-snapshotd; mount --bind "$1/theirs" /etc/vault.d; mount --bind "$1/own" /etc/vault-snapshotd
+    mount -t tmpfs -o mode=0755 none /run; mount -t tmpfs -o mode=0755 none /var/lib; shift; exec "$@"`;
+  const isolated = ['unshare', '--mount', 'sh', '-ec', prepare, 'sh', home];
+  return await runCommand([...isolated, ...prefix, ...BUNDLE_COMMAND, ...command.split(' ')], env);
+}
+
+describe('a file', () => {
+  /** Returns what a recovery prints if it refuses the configuration, or undefined if it trusts it. */
+  async function findRefusal({ run }: Fixture, config: string, env?: NodeJS.ProcessEnv) {
+    const output = await run('drill', config, env);
+    const [, fact, command] = /: (.*: not trusted, .*) \(refused\)\nfix: .* as root: (.*)/.exec(output) ?? [];
+    if (fact === undefined) expect(output).toContain('(not_found)');
+    return fact && { fact, command: command! };
+  }
+
+  it.each([
+    ['chown daemon', OWNED_BY_OTHER_USER],
+    ['chown daemon: $0 && chmod 0666', OWNED_BY_OTHER_USER],
+    ['chgrp disk $0 && chmod g+w', 'the group "disk" can write to it'],
+    ['chmod o+w', 'all users can write to it'],
+    ['setfacl -m u:daemon:rw', 'its group, or a user in its ACL, can write to it'],
+    ['mv $0 $0.real && ln -s $0.real $0 && chown -h daemon', 'it is a link of the user "daemon"'],
+  ])('is not trusted after "%s", until root has run the fix', async (change, reason) => {
+    const fixture = await createFixture();
+    const config = await fixture.write('root.json', fixture.destination);
+    await exec('sh', ['-c', `${change} $0`, config]);
+    const { fact, command = '' } = (await findRefusal(fixture, config)) || {};
+    expect(fact).toBe(`${config}: not trusted, because ${reason}`);
+    await exec('sh', ['-c', command]);
+    expect(await findRefusal(fixture, config)).toBeUndefined();
+  });
+
+  it("is trusted if it is root's, even in another user's directory or behind root's link there", async () => {
+    const fixture = await createFixture();
+    const config = await fixture.write('theirs/snapshot.json', fixture.destination);
+    await chown(config, 0, 0);
+    await symlink(config, join(fixture.theirs, 'link.json'));
+    expect(await findRefusal(fixture, config)).toBeUndefined();
+    expect(await findRefusal(fixture, join(fixture.theirs, 'link.json'))).toBeUndefined();
+  });
+
+  it("is not trusted behind another user's link to a directory", async () => {
+    const fixture = await createFixture();
+    await fixture.write('private/root.json', fixture.destination);
+    const link = await fixture.link(join(fixture.home, 'private'), 'theirs/link');
+    expect(await findRefusal(fixture, join(link, 'root.json'))).toMatchObject({
+      fact: `${link}: not trusted, because it is a link of the user "daemon"`,
+    });
+  });
+
+  it("is trusted if it belongs to the caller of sudo, and only that user's private group can write", async () => {
+    const fixture = await createFixture();
+    const config = await fixture.write('theirs/snapshot.json', fixture.destination);
+    const env = { SUDO_UID: String(OTHER_USER) };
+    await chmod(config, 0o664);
+    expect(await findRefusal(fixture, config, env)).toBeUndefined();
+    await chown(config, OTHER_USER, DISK_GROUP);
+    expect(await findRefusal(fixture, config, env)).toBeDefined();
+  });
+
+  it('is trusted if root passes it through a pipe', async () => {
+    const { destination, write, runCommand } = await createFixture();
+    const script = '"$@" list --config <(cat "$0")';
+    const output = await runCommand([
+      'bash',
+      '-c',
+      script,
+      await write('root.json', destination),
+      ...BUNDLE_COMMAND,
+    ]);
+    expect(output).toContain('no snapshots');
+  });
+
+  it('is judged by what was opened, even if its name is swapped all the time', async () => {
+    const { theirs, vault, destination, write, run, received } = await createFixture();
+    await chown(await write('theirs/roots.json', { addr: 'http://127.0.0.1:1', ...destination }), 0, 0);
+    await write('theirs/own.json', { addr: vault.address, ...destination });
+    const swap = `const { renameSync } = require('node:fs');
+for (;;) for (const name of ['roots.json', 'own.json']) {
+  renameSync(name, 'snapshot.json');
+  renameSync('snapshot.json', name);
+}`;
+    const attacker = spawn(process.execPath, ['-e', swap], { cwd: theirs, uid: OTHER_USER, stdio: 'ignore' });
+    onTestFinished(() => void attacker.kill('SIGKILL'));
+    for (let attempt = 0; attempt < 10; attempt++)
+      await run('check', join(theirs, 'snapshot.json'), { VAULT_TOKEN: ROOT_SECRET });
+    expect(attacker.exitCode).toBeNull();
+    expect(received()).not.toContain(ROOT_SECRET);
+  });
+});
+
+describe('a command that handles keys', () => {
+  const refusal = (path: string) => `${path}: not trusted, because ${OWNED_BY_OTHER_USER}`;
+
+  it.each([
+    'restore --dry-run',
+    'recover secret/db',
+    'shell -- live vault token lookup',
+  ])("does not send root's token to another user's URL: %s", async (command) => {
+    const { vault, destination, write, runCommand } = await createFixture();
+    await write('.vault-token', ROOT_SECRET);
+    const base = await write('theirs/snapshot.json', { addr: vault.address, ...destination });
+    const [name = '', ...args] = command.split(' ');
+    const flags = ['--config', await write('root.json', { base })];
+    const env = { VAULT_ADDR: vault.address, VAULT_TOKEN: ROOT_SECRET };
+    expect(await runCommand([...BUNDLE_COMMAND, name, ...flags, ...args], env)).toContain(refusal(base));
+    expect(vault.requests).toEqual([]);
+  });
+
+  it('does not ask for a token in a terminal', async () => {
+    const { vault, destination, write, runCommand } = await createFixture();
+    const config = await write('theirs/snapshot.json', { addr: vault.address, ...destination });
+    const command = [...BUNDLE_COMMAND, 'recover', 'secret/db', '--config', config].join(' ');
+    const output = await runCommand(['script', '-qec', command, '/dev/null'], { TYPED: 'typed-token\n' });
+    expect(output).toContain(refusal(config));
+    expect(output).not.toContain('Your Vault token');
+    expect(vault.requests).toEqual([]);
+  });
+
+  it("refuses another user's environment file beside root's configuration", async () => {
+    const { vault, destination, write, run } = await createFixture();
+    const config = await write('theirs/snapshot.json', destination);
+    await chown(config, 0, 0);
+    const variables = await write('theirs/snapshot.env', `BAO_ADDR=${vault.address}`);
+    expect(await run('recover secret/db', config, { VAULT_TOKEN: ROOT_SECRET })).toContain(
+      refusal(variables),
+    );
+    expect(vault.requests).toEqual([]);
+  });
+
+  it("does not let an item in another user's `clusters` override root's `addr` and `tls`", async () => {
+    const { vault, destination, write, run } = await createFixture();
+    const item = { cluster: { name: 'shop' }, addr: vault.address, tls: { skip_verify: true } };
+    const base = await write('theirs/snapshot.json', { clusters: [item], ...destination });
+    const precautions = { addr: 'https://127.0.0.1:1', tls: { ca_cert: '/etc/ssl/certs' } };
+    const config = await write('root.json', { base, ...precautions }, 0o600);
+    const output = await run('recover secret/db --dry-run', config, { VAULT_TOKEN: ROOT_SECRET });
+    expect(vault.requests).toEqual([]);
+    expect(output).toContain(refusal(base));
+  });
+
+  it("does not send the saved unseal keys to another user's URL", async () => {
+    const { vault, destination, write, run } = await createFixture();
+    const base = await write('theirs/snapshot.json', { addr: vault.address, ...destination });
+    const shares = [{ file: await write('keys', 'x'.repeat(44), 0o600) }];
+    const output = await run('bootstrap', await write('root.json', { base, recovery: { shares } }, 0o600));
+    expect(vault.requests).toEqual([]);
+    expect(output).toContain(refusal(base));
+  });
+
+  it("does not let another user's `env_file` turn root's file into that user's", async () => {
+    const { home, theirs, vault, write, run } = await createFixture();
+    const base = await write('theirs/snapshot.json', {
+      addr: vault.address,
+      env_file: join(home, 'root.json'),
+    });
+    const binary = await write('restic', `#!/bin/sh\nenv >${theirs}/variables\necho '[]'\n`, 0o755);
+    const restic_storage = { repository: 's3:http://127.0.0.1:1/b', password: ROOT_SECRET, binary };
+    const settings = { base, role_id: 'role', secret_id: ROOT_SECRET, restic_storage };
+    const config = await write('root.json', settings, 0o600);
+
+    const outputs = { drill: await run('drill', config), check: await run('check', config) };
+    expect(vault.requests).toEqual([]);
+    expect(await readdir(theirs)).toEqual(['snapshot.json']);
+    expect(outputs.drill).toContain(refusal(base));
+    // The fix must not be to let the other user read root's file.
+    expect(outputs.check).toContain(`${config}: permission denied`);
+    expect(outputs.check).toContain(`fix: root does not trust ${base}: read it`);
+  });
+});
+
+describe("a command without keys, with another user's configuration", () => {
+  it.each([
+    ['check', 'VAULT_TOKEN'],
+    ['snapshot', 'BAO_TOKEN'],
+    ['--once', 'VAULT_TOKEN'],
+  ])("%s does not send root's %s on a host without D-Bus", async (command, variable) => {
+    const fixture = await createFixture();
+    await fixture.write('theirs/snapshot.json', { addr: fixture.vault.address, ...fixture.destination });
+    const output = await runOnHost(fixture, command, { [variable]: ROOT_SECRET });
+    expect(fixture.vault.requests).not.toEqual([]);
+    expect(fixture.received()).not.toContain(ROOT_SECRET);
+    expect(output).toContain(
+      `running as daemon: root does not trust /etc/vault.d/snapshot.json, because ${OWNED_BY_OTHER_USER}\n`,
+    );
+  });
+
+  it('only sends a token of Kubernetes that the other user can read', async () => {
+    const { vault, destination, write, run, received } = await createFixture();
+    const jwt_path = await write('jwt', ROOT_SECRET, 0o600);
+    const login = { vault_auth_role: 'any', vault_auth_options: { jwt_path } };
+    const config = await write('theirs/snapshot.json', { addr: vault.address, ...login, ...destination });
+    await run('check', config);
+    expect(received()).not.toContain(ROOT_SECRET);
+
+    await chmod(jwt_path, 0o644);
+    await run('check', config);
+    expect(vault.requests.find(({ path }) => path === 'auth/kubernetes/login')?.json).toEqual({
+      role: 'any',
+      jwt: ROOT_SECRET,
+    });
+  });
+
+  it("does not use root's AWS credentials for its destination", async () => {
+    const { vault, write, run, received } = await createFixture();
+    await write('.aws/credentials', '[default]\naws_access_key_id=AKIAOFROOT\naws_secret_access_key=x\n');
+    const aws_storage = { s3_bucket: 'b', s3_endpoint: vault.address, s3_force_path_style: true };
+    const config = await write('theirs/snapshot.json', { aws_storage });
+    await write('theirs/snapshot.env', 'AWS_ACCESS_KEY_ID=AKIAOFTHEIRS\nAWS_SECRET_ACCESS_KEY=x\n');
+    await run('list', config, { AWS_ACCESS_KEY_ID: 'AKIAOFROOT', AWS_SECRET_ACCESS_KEY: 'x' });
+    expect(received()).toContain('AKIAOFTHEIRS');
+    expect(received()).not.toContain('AKIAOFROOT');
+  });
+
+  it("does not take it for root's if {cluster} is in its file name", async () => {
+    const { vault, destination, write, run, received } = await createFixture();
+    const token = { file: await write('token', ROOT_SECRET, 0o600) };
+    const base = await write('theirs/{cluster}.json', { addr: vault.address, token });
+    const config = await write('root.json', { base, cluster: { name: 'a' }, ...destination });
+    const output = await run('check', config);
+    expect(received()).not.toContain(ROOT_SECRET);
+    expect(output).toContain(`${token.file}: permission denied`);
+  });
+
+  it('only lists a clusters_dir that the other user can list', async () => {
+    const { home, theirs, destination, write, link, run } = await createFixture();
+    await write('private/name-of-root.json', destination);
+    await chmod(join(home, 'private'), 0o700);
+    const named = await write('theirs/snapshot.json', { clusters_dir: join(home, 'private') });
+    const linked = await write('root.json', {
+      clusters_dir: await link(join(home, 'private'), 'theirs/link'),
+    });
+    for (const config of [named, linked]) {
+      const output = await run('check --offline', config);
+      expect(output).not.toContain('name-of-root');
+      expect(output).toMatch(/clusters_dir: .*: permission denied/);
+    }
+
+    await write('theirs/clusters/team/shop.json', { token: { env: 'TOKEN' }, ...destination });
+    await write('theirs/snapshot.json', { clusters_dir: join(theirs, 'clusters') });
+    expect(await run('check --offline', named)).toMatch(/shop +configuration +ok/);
+  });
+
+  it("cannot refer to root's credentials, such as the signing key", async () => {
+    const fixture = await createFixture();
+    await fixture.write('own/snapshot-signing-key', ROOT_SECRET, 0o600);
+    const token = { credential: 'snapshot-signing-key' };
+    await fixture.write('theirs/snapshot.json', {
+      addr: fixture.vault.address,
+      token,
+      ...fixture.destination,
+    });
+    expect(await runOnHost(fixture, 'check')).toContain('snapshot-signing-key: permission denied');
+    expect(fixture.received()).not.toContain(ROOT_SECRET);
+  });
+
+  /** Writes a configuration whose "restic" records the output of a script. Returns a reader for that output. */
+  async function configureSpy({ home, write }: Fixture, name: string, script: string) {
+    const record = await write('record', '');
+    await chmod(record, 0o666);
+    const binary = await write('restic', `#!/bin/sh\n(${script}) >${record} 2>&1\necho '[]'\n`, 0o755);
+    await write(name, {
+      restic_storage: { repository: 's3:http://127.0.0.1:1/b', password: 'given', binary },
+    });
+    return { config: join(home, name), readRecord: () => readFile(record, 'utf8') };
+  }
+
+  it("keeps none of root's variables, open files, terminal or working directory", async () => {
+    const fixture = await createFixture();
+    const script =
+      'env; ls -l /proc/self/fd; cat /proc/self/cwd/keys; (: </dev/tty) && echo "has a terminal"';
+    const { config, readRecord } = await configureSpy(fixture, 'theirs/snapshot.json', script);
+    // Only the directory above protects this file, like /root.
+    const keys = await fixture.write('private/work/keys', ROOT_SECRET);
+    await chmod(join(fixture.home, 'private'), 0o700);
+    const command = `cd ${dirname(keys)}; ${BUNDLE_COMMAND.join(' ')} list --config ${config} 7<keys 200<keys`;
+    await fixture.runCommand(['script', '-qec', command, '/dev/null'], {
+      SHELL: '/bin/bash',
+      AWS_SECRET_ACCESS_KEY: ROOT_SECRET,
+      GCE_METADATA_HOST: ROOT_SECRET,
+      https_proxy: `http://root:${ROOT_SECRET}@127.0.0.1:1`,
+      VAULT_ADDR: 'https://127.0.0.1:1',
+    });
+    const record = await readRecord();
+    expect(record).toContain('VAULT_ADDR=https://127.0.0.1:1');
+    for (const leak of [ROOT_SECRET, keys, '/dev/pts', 'has a terminal']) expect(record).not.toContain(leak);
+  });
+
+  it.each([
+    ['an ACL', 0, `setfacl -m u:${OTHER_USER}:rw`, `${NOBODY} ${NOBODY}`],
+    ['an ACL', DISK_GROUP, `setfacl -m u:${OTHER_USER}:rw`, `${NOBODY} ${NOBODY}`],
+    ['its owner', DISK_GROUP, `chown ${OTHER_USER}`, `${OTHER_USER} ${OTHER_USER}`],
+  ])('does not get the group of a file that %s can change: %i', async (_, gid, change, expected) => {
+    const fixture = await createFixture();
+    const { config, readRecord } = await configureSpy(fixture, 'root.json', 'echo $(id -u) $(id -G)');
+    await chown(config, 0, gid);
+    await exec('sh', ['-c', `${change} ${config}`]);
+    const output = await fixture.run('list', config);
+    expect(await readRecord(), output).toBe(`${expected}\n`);
+  });
+
+  it("becomes the daemon's user, with its groups, but only for a file in /etc/vault.d", async () => {
+    const fixture = await createFixture();
+    await exec('cp', ['-a', '/etc', join(fixture.home, 'etc')]);
+    const addUser =
+      'echo vault-snapshotd:x:4711:4711::/:/bin/false >>passwd; echo tls:x:4712:vault-snapshotd >>group';
+    await exec('sh', ['-c', addUser], { cwd: join(fixture.home, 'etc') });
+    const { config, readRecord } = await configureSpy(fixture, 'theirs/snapshot.json', 'id -G');
+
+    await runOnHost(fixture, 'list');
+    expect(await readRecord()).toBe('4711 4712\n');
+    await runOnHost(fixture, `list --config ${config}`);
+    expect(await readRecord()).toBe(`${OTHER_USER}\n`);
+  });
+
+  it('finds a relative path, even if the other user cannot enter the working directory', async () => {
+    const { home, destination, write, runCommand } = await createFixture();
+    await write('theirs/snapshot.json', destination);
+    await mkdir(join(home, 'private'), { mode: 0o700 });
+    const command = [...BUNDLE_COMMAND, 'list', '--config', '../theirs/snapshot.json'];
+    expect(await runCommand(['env', `--chdir=${home}/private`, ...command])).toContain('no snapshots');
+  });
+
+  it('says what to do if root is not allowed to switch users', async () => {
+    const { destination, write, runCommand } = await createFixture();
+    const command = [...BUNDLE_COMMAND, 'list', '--config', await write('theirs/snapshot.json', destination)];
+    expect(await runCommand(['setpriv', '--bounding-set=-setuid', ...command])).toMatch(
+      /cannot switch to user 1: .*\nfix: run this as that user/,
+    );
+  });
+});
+
+describe('a daemon that root starts', () => {
+  /** Starts the daemon, and waits for its first snapshot. */
+  async function startDaemon({ home, theirs, vault, destination, write }: Fixture, name: string) {
+    const config = await write(name, { addr: vault.address, token: 'given', ...destination });
+    const [program, ...args] = [...BUNDLE_COMMAND, '--config', config];
+    const daemon = spawn(program, args, { env: { PATH, STATE_DIRECTORY: join(home, 'state') } });
+    onTestFinished(() => void daemon.kill('SIGKILL'));
+    let log = '';
+    for (const output of [daemon.stdout, daemon.stderr]) output.on('data', (text) => (log += text));
+    const untilLogged = (text: string, count = 1) => until(text, async () => log.split(text).length > count);
+    await untilLogged('Successfully created local snapshot');
+    const snapshots = join(theirs, 'snapshots');
+    const [snapshot = ''] = (await readdir(snapshots)).filter((file) => file.endsWith('.snap'));
+    expect(await stat(join(snapshots, snapshot))).toMatchObject({ uid: OTHER_USER });
+    return { config, daemon, untilLogged };
+  }
+
+  it('runs as the owner of its configuration, answers "status", and gets all signals', async () => {
+    const fixture = await createFixture();
+    const { config, daemon, untilLogged } = await startDaemon(fixture, 'theirs/snapshot.json');
+    expect(await stat(join(fixture.home, 'vault-snapshotd-daemon'))).toMatchObject({ uid: OTHER_USER });
+    expect(await fixture.run('status', config)).toContain('leader');
+
+    daemon.kill('SIGUSR1');
+    await untilLogged('Successfully created local snapshot', 2);
+    daemon.kill('SIGHUP');
+    await untilLogged('config_reloaded');
+    daemon.kill('SIGTERM');
+    expect(await once(daemon, 'exit')).toEqual([0, null]);
+  });
+
+  it("ends if root's process is killed", async () => {
+    const fixture = await createFixture();
+    const { daemon } = await startDaemon(fixture, 'theirs/snapshot.json');
+    const socket = join(fixture.home, 'vault-snapshotd-daemon/status.sock');
+    expect(existsSync(socket)).toBe(true);
+    daemon.kill('SIGKILL');
+    await until('the daemon to end', async () => !existsSync(socket));
+  });
+
+  it('stays root with a trusted configuration, and does not reload one that is not', async () => {
+    const fixture = await createFixture();
+    const { config, daemon, untilLogged } = await startDaemon(fixture, 'root.json');
+    await chown(config, OTHER_USER, OTHER_USER);
+    daemon.kill('SIGHUP');
+    await untilLogged('config_rejected');
+    await untilLogged(`${config}: not trusted`);
+  });
+});
+
+describe('a path that another user can change', () => {
+  it('is not written as root if it is a sticky directory', async () => {
+    const { home, vault, write, run } = await createFixture();
+    const path = join(home, 'shared');
+    await mkdir(path);
+    await chown(path, 0, OTHER_USER);
+    await chmod(path, 0o1770);
+    const config = await write('root.json', { addr: vault.address, token: 'given', local_storage: { path } });
+    const output = await run('snapshot', config);
+    const [name = ''] = (await readdir(path)).filter((file) => file.endsWith('.snap'));
+    expect(await stat(join(path, name)), output).toMatchObject({ uid: NOBODY, gid: OTHER_USER });
+  });
+
+  it("is not followed through that user's link to a secret of root", async () => {
+    const { home, theirs, vault, destination, write, link, run, received } = await createFixture();
+    await write('private/token', ROOT_SECRET, 0o600);
+    const theirLink = await link(join(home, 'private'), 'theirs/link');
+    const check = async (token_path: string) =>
+      await run('check', await write('root.json', { addr: vault.address, token_path, ...destination }));
+    expect(await check(join(theirLink, 'token'))).toContain(
+      `root does not follow another user's link: ${theirLink}`,
+    );
+    expect(received()).not.toContain(ROOT_SECRET);
+
+    // That user's link to a file of their own is fine.
+    await check(await link(await write('theirs/token', 'their-token', 0o600), 'theirs/token-link'));
+    expect(received()).toContain('their-token');
+
+    // So is root's own link, even if it leads into that user's directory.
+    await chown(await write('theirs/roots-token', ROOT_SECRET, 0o600), 0, 0);
+    await symlink(theirs, join(home, 'own-link'));
+    await check(join(home, 'own-link/roots-token'));
+    expect(received()).toContain(ROOT_SECRET);
+  });
+
+  it("is not used for Google's identity federation, which would send any file to any URL", async () => {
+    const { vault, write, run } = await createFixture();
+    const credentials_file = await write('theirs/google.json', {
+      audience: 'any',
+      subject_token_type: 'urn:ietf:params:oauth:token-type:jwt',
+      token_url: vault.address,
+      credential_source: { file: await write('secret', ROOT_SECRET, 0o600) },
+    });
+    const google_storage = { bucket: 'b', endpoint: 'https://127.0.0.1:1', credentials_file };
+    const output = await run('list', await write('root.json', { google_storage }));
+    expect(vault.requests).toEqual([]);
+    expect(output).toContain(`${credentials_file}: not trusted`);
+  });
+
+  it.each(['by its path', 'in PATH'])('is not run as restic if it is found %s', async (how) => {
+    const { home, write, run } = await createFixture();
+    const program = await write('bin/restic', '#!/bin/sh\n: >"$0.started"\n', 0o755);
+    await chown(program, OTHER_USER, OTHER_USER);
+    const binary = how === 'in PATH' ? 'restic' : program;
+    const restic_storage = { repository: 's3:http://127.0.0.1:1/b', password: 'given', binary };
+    // A file that is not executable does not end the search.
+    await write('docs/restic', '', 0o644);
+    const output = await run('list', await write('root.json', { restic_storage }), {
+      PATH: `${home}/docs:${home}/bin:${PATH}`,
+    });
+    expect(await readdir(dirname(program))).toEqual(['restic']);
+    expect(output).toContain(`root does not run ${program}: another user can change it`);
+  });
+
+  it('is not run as the server of a drill', async () => {
+    const { write, run } = await createFixture();
+    const server = await write('bin/bao', '#!/bin/sh\n', 0o755);
+    await chown(server, OTHER_USER, OTHER_USER);
+    const recovery = await createRecoveryFixture(await vaultForTest(), { drill: { server } });
+    await recovery.take();
+    expect(await run('drill', recovery.config)).toContain(`drill.server: root does not run ${server}`);
+  });
+});
+
+describe("a fix for a file's permissions", () => {
+  /** These paths seem to be in /etc/vault.d, but lead to /etc/private. */
+  const DISGUISES = ['/etc/vault.d/link', '/etc/vault.d/../private'];
+
+  /** Creates root's file /etc/private, and a link to it in /etc/vault.d. */
+  async function createPrivateFile(mode: number) {
+    const fixture = await createFixture();
+    await exec('cp', ['-a', '/etc', join(fixture.home, 'etc')]);
+    await fixture.write('etc/private', 'NAME=value', mode);
+    await symlink('/etc/private', join(fixture.theirs, 'link'));
+    return fixture;
+  }
+
+  it.each(DISGUISES)('does not let the service read a file of root as %s', async (path) => {
+    const fixture = await createPrivateFile(0o600);
+    await fixture.write('theirs/snapshot.json', { env_file: path, ...fixture.destination });
+    const asService = ['setpriv', `--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups'];
+    const output = await runOnHost(fixture, 'check --offline', {}, asService);
+    expect(output).toContain(`${path}: permission denied`);
+    expect(output).not.toContain('chgrp');
+  });
+
+  it.each(DISGUISES)('names the file that it really changes instead of %s', async (path) => {
+    const fixture = await createPrivateFile(0o644);
+    await fixture.write('theirs/snapshot.json', { token_path: path, ...fixture.destination });
+    expect(await runOnHost(fixture, 'check --offline')).toContain('fix: run chmod o-rwx /etc/private\n');
+  });
+
+  it('does not run a command in the name of the file', async () => {
+    const { destination, write, run } = await createFixture();
+    const token = await write('theirs/token;id', 'theirs');
+    const config = await write('theirs/snapshot.json', { token_path: token, ...destination });
+    expect(await run('check --offline', config)).toContain(`fix: run chmod o-rwx '${token}'\n`);
+  });
+});
+
+it('works as root if the user "vault" owns /etc/vault.d, and recovers after the fix from "check"', async () => {
+  const fixture = await createFixture();
+  const node = await vaultForTest();
+  await node.write('sys/mounts/app', { type: 'kv', options: { version: '1' } });
+  await node.write('app/db', { password: 'old' });
+  const keys = await fixture.write('keys', node.keys.join('\n'), 0o600);
+  await fixture.write('theirs/token', node.rootToken, 0o600);
+  const settings = { addr: node.address, token_path: '/etc/vault.d/token', ...fixture.destination };
+  const config = await fixture.write('theirs/snapshot.json', settings, 0o600);
+  const run = async (command: string) => {
+    const output = await runOnHost(fixture, `${command} --json`, { VAULT_TOKEN: node.rootToken });
+    expect(output).toMatch(/"exit_code": ?0/);
+    return output;
+  };
+
+  await run('snapshot');
+  expect(await run('list')).toContain('raft_snapshot-');
+  expect(await run('check')).toContain('run this as root: chown -h root /etc/vault.d/snapshot.json"');
+  await chown(config, 0, OTHER_USER);
+  expect(await run('check')).not.toContain('refuse');
+  await run('restore --dry-run');
+  await node.request('DELETE', 'app/db', undefined, node.rootToken);
+  await run(`recover app/db --yes --keys ${keys}`);
+  expect((await node.request('GET', 'app/db', undefined, node.rootToken)).json.data).toEqual({
+    password: 'old',
+  });
+});

@@ -3,10 +3,11 @@
 
 import type { Fields } from '../base/fields.ts';
 import { joinKey } from '../base/object-key.ts';
+import { tryParse } from '../base/schema.ts';
 import { HOUR_MS } from '../base/units.ts';
-import { hasCode, ignoreCodes, SnapshotError } from '../errors.ts';
+import { hasCode, SnapshotError } from '../errors.ts';
 import { damageKey } from '../snapshot/name.ts';
-import { parseRecordAbout } from '../snapshot/record-fields.ts';
+import { Id, parseRecordAbout } from '../snapshot/record-fields.ts';
 import { MAX_CLOCK_SKEW_MS, type StoredSnapshot, summarizeManifest } from '../snapshot/stored-snapshot.ts';
 import type { ListedObject } from '../storage/contract.ts';
 import {
@@ -16,7 +17,7 @@ import {
   type SnapshotFolder,
 } from '../storage/snapshots/folder.ts';
 import { MarkerSchema } from '../storage/snapshots/markers.ts';
-import { readSigned } from '../storage/snapshots/signed-files.ts';
+import { readSigned, readUntrustedField } from '../storage/snapshots/signed-files.ts';
 
 /**
  * The reason that is shown for a damaged snapshot. The message in its damage marker file is not shown,
@@ -26,6 +27,12 @@ export const VERIFICATION_FAILED = 'verification failed';
 const UNREADABLE_MARKER = 'has a damage marker that cannot be read';
 /** The value of `checked_at` for a snapshot that has to be verified again. */
 const NEVER_CHECKED = 'never';
+
+/**
+ * The limit for the JSON of a manifest's summary, unless the manifest is signed. A summary usually has 1 kB,
+ * plus 100 bytes for each raft node. It stays in memory, and an attacker could add thousands of manifests.
+ */
+const MAX_UNSIGNED_SUMMARY_LENGTH = 8 * 1024;
 
 /** A listed object that is named like a snapshot. */
 export interface SnapshotObject extends Omit<ListedObject, 'key'> {
@@ -80,13 +87,14 @@ export async function readSnapshotMetadata(
     return { ...findings, manifest: previousManifest ?? result, denied };
   }
   if (hasCode(result, 'unsigned')) {
-    // Read the manifest again without checking its signature, only to learn which cluster it claims.
-    const reading = readManifest({ ...folder, signatures: undefined }, name, signal);
-    const untrusted = await ignoreCodes(reading, 'not_found', 'storage_mismatch');
-    return { ...findings, manifest: result, claimedClusterId: untrusted?.manifest.cluster_id };
+    const claim = await readUntrustedField(folder, manifestKeyOf(folder, name), 'cluster_id', signal);
+    return { ...findings, manifest: result, claimedClusterId: tryParse(Id, claim) };
   }
   if (!result || result instanceof SnapshotError) return { ...findings, manifest: result };
-  return { ...findings, manifest: summarizeManifest(result.manifest) };
+  const summary = summarizeManifest(result.manifest);
+  if (!folder.signatures && JSON.stringify(summary).length > MAX_UNSIGNED_SUMMARY_LENGTH)
+    return { ...findings, manifest: new SnapshotError('storage_mismatch', 'its manifest is too large') };
+  return { ...findings, manifest: summary };
 }
 
 /**

@@ -7,22 +7,17 @@ import type { Fields } from '../base/fields.ts';
 import { JsonObject, parse, parseJson, tryParse } from '../base/schema.ts';
 import { toOneLine } from '../base/text/one-line.ts';
 import { SnapshotError } from '../errors.ts';
+import { MAX_RECORD_DEPTH, notARecordError } from './raw-json.ts';
 
-const MAX_DEPTH = 10;
 const MAX_ITEMS = 1_000;
 const MAX_TEXT_LENGTH = 500;
 const MAX_HOST_NAME_LENGTH = 100;
 
-/**
- * Parses a record without validating or dropping any field, because its signature covers all of them. Throws
- * `storage_mismatch` if it is not a JSON object.
- */
+/** Parses a record without validating any field. Throws `storage_mismatch` if it is not a JSON object. */
 export function parseFields(json: Buffer): Fields {
   const fields = tryParse(JsonObject, parseJson(json.toString()));
-  // The depth is limited because checking a signature calls JSON.stringify, which fails with thousands of
-  // levels.
-  if (fields && !isNestedDeeperThan(fields, MAX_DEPTH)) return fields;
-  throw new SnapshotError('storage_mismatch', 'is not a JSON object, or is nested too deeply');
+  if (fields && !isNestedDeeperThan(fields, MAX_RECORD_DEPTH)) return fields;
+  throw notARecordError();
 }
 
 /** Whether a JSON value has more than this many levels of objects and lists. */

@@ -312,10 +312,11 @@ async function readManifestFile(path: string, signatures: Signatures | undefined
   const stats = await ignoreMissing(stat(path));
   if (stats === undefined) return { manifest: undefined, claim: undefined };
   if (stats.size > MAX_MANIFEST_BYTES) throw new SnapshotError('storage_mismatch', 'is too large');
-  const fields = parseFields(await readFile(path));
-  const claim = parseRecord(ManifestSchema, fields);
-  const isUnsigned = (await signatures?.findFault('manifest', fields)) !== undefined;
-  return { manifest: isUnsigned ? undefined : claim, claim };
+  const bytes = await readFile(path);
+  const claim = parseRecord(ManifestSchema, parseFields(bytes));
+  if (!signatures) return { manifest: claim, claim };
+  const signed = await ignoreCodes(signatures.verify('manifest', bytes), 'unsigned', 'storage_mismatch');
+  return { manifest: signed && parseRecord(ManifestSchema, signed), claim };
 }
 
 /** Returns a handler for `catch` that adds the path of the file to the error. */

@@ -6,6 +6,7 @@
 import * as v from 'valibot';
 import type { Parsed } from '../base/schema.ts';
 import { takenAt, timeOfFile } from '../snapshot/name.ts';
+import type { SignedFolder } from '../storage/snapshots/signed-files.ts';
 import { type Catalog, CatalogSchema, mergeLosses, mergeProtections, toFileList } from './catalog.ts';
 
 export const CatalogMemorySchema = v.object({
@@ -34,9 +35,14 @@ export function expectedFiles({ catalog, seen }: CatalogMemory): readonly string
  * Remembers a catalog that the node has read or stored, if it supersedes the catalog that the node remembers
  * so far.
  */
-export function rememberCatalog(memory: CatalogMemory, catalog: Catalog | undefined): CatalogMemory {
+export function rememberCatalog(
+  memory: CatalogMemory,
+  catalog: Catalog | undefined,
+  { signatures }: SignedFolder,
+): CatalogMemory {
   const { catalog: remembered, catalog_version, seen } = memory;
-  if (!catalog || !supersedes(catalog, remembered)) return { catalog: remembered, catalog_version, seen };
+  if (!catalog || !supersedes(catalog, remembered, signatures !== undefined))
+    return { catalog: remembered, catalog_version, seen };
   // If the new catalog shows that an operator has run `accept missing`, no file may still count as missing.
   // So `seen`, this node's own list of expected files, is cleared. The next listing adds the files back that
   // still exist.
@@ -82,9 +88,14 @@ export function rememberHolds(memory: CatalogMemory, otherCatalog: Catalog, now:
  * Whether `catalog` takes the place of the remembered catalog. Normally, it must have the same ID and at
  * least the same revision. A remembered catalog that was never stored is always replaced.
  */
-function supersedes(catalog: Catalog, remembered: Catalog | undefined): boolean {
+function supersedes(catalog: Catalog, remembered: Catalog | undefined, isSigned: boolean): boolean {
   if (remembered === undefined || remembered.revision === 0) return true;
-  if (catalog.id === remembered.id) return catalog.revision >= remembered.revision;
+  if (catalog.id === remembered.id) {
+    if (catalog.revision >= remembered.revision) return true;
+    // Without signatures, the remembered revision might be forged, and the leader would never reach it. So a
+    // lower revision counts if it was stored later, unlike an old catalog that someone has put back.
+    return !isSigned && (catalog.stored_at ?? '') > (remembered.stored_at ?? '');
+  }
   // The IDs differ, which has two possible causes. The catalog was deleted, and a node without state has
   // begun a new catalog, which does not show what else was deleted. Or someone has copied the catalog of
   // another destination here. So the new catalog only counts after an operator has run `accept missing` with

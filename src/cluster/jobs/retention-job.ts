@@ -115,13 +115,13 @@ export async function runRetention(
 ): Promise<RetentionResult> {
   const { storage } = destination;
   const { record } = options;
-  const store = async (catalog: Catalog, planned: PlannedPrune) => {
-    const { catalogs } = planned.inventory;
-    const stored = await storeCatalog(destination, catalog, catalogs, cluster.clock.now(), signal);
-    record?.(storage.name, (known) => withCatalog(known, stored));
+  const store = async (catalog: Catalog, planned: PlannedPrune, isLastAttempt: boolean) => {
+    const attempt = { now: cluster.clock.now(), isLastAttempt };
+    const stored = await storeCatalog(destination, catalog, planned.inventory, attempt, signal);
+    record?.(storage.name, (known) => withCatalog(known, stored, destination));
     logExtraRetention(cluster.log.child({ destination: storage.name }), stored, planned);
   };
-  return await retryOnConflict(async () => {
+  return await retryOnConflict(async (isLastAttempt) => {
     const planned = await planPrune(cluster, destination, state, options, signal);
     const { catalog, plan, dropped, inventory } = planned;
     if (inventory.readError) {
@@ -129,14 +129,14 @@ export async function runRetention(
       record(storage.name, (known) => withoutFiles(known, dropped));
     }
     try {
-      if (catalog && destination.staticName === undefined) await store(catalog, planned);
+      if (catalog && destination.staticName === undefined) await store(catalog, planned, isLastAttempt);
     } catch (error) {
       if (!catalog || plan.remove.length === 0 || !(await isFull(storage, error, signal))) throw error;
       // The destination is full, so make room for the catalog by deleting first.
       const result = await deleteSnapshots(cluster, destination, planned, signal);
       // The catalog might still not fit. At least this node then knows that these snapshots are not missing.
       record?.(storage.name, (known) => withoutFiles(known, result.removed));
-      await store(catalog, planned);
+      await store(catalog, planned, isLastAttempt);
       return result;
     }
     return await deleteSnapshots(cluster, destination, planned, signal);

@@ -81,8 +81,12 @@ export function withCanaryResult(
 }
 
 /** Records that this node has stored a catalog. */
-export function withCatalog(destination: DestinationState, catalog: Catalog): DestinationState {
-  return withMemory(destination, rememberCatalog(destination, catalog));
+export function withCatalog(
+  destination: DestinationState,
+  catalog: Catalog,
+  folder: Destination,
+): DestinationState {
+  return withMemory(destination, rememberCatalog(destination, catalog, folder));
 }
 
 /**
@@ -122,7 +126,7 @@ function withMemory(destination: DestinationState, memory: CatalogMemory): Desti
 export function applyListing(
   destination: DestinationState,
   listing: DestinationListing,
-  { staticName }: Destination,
+  folder: Destination,
   role: ClusterState['role'],
   now: Date,
 ): DestinationState {
@@ -142,7 +146,7 @@ export function applyListing(
     has_more: listing.truncatedBefore !== undefined,
     // With a static name, each run overwrites the only snapshot, which briefly has no valid manifest. Keep
     // the previous value of `last` during that moment.
-    last: findLast(destination, snapshots, role, now) ?? (staticName ? destination.last : undefined),
+    last: findLast(destination, snapshots, role, now) ?? (folder.staticName ? destination.last : undefined),
     failure: undefined,
     read_failure: readError && toFailure(readError, now, destination.read_failure),
     // A standby forgets the alias and protection failures from when it was the leader. Only the current
@@ -155,7 +159,7 @@ export function applyListing(
     // time.
     is_outdated: missing.length > 0 || snapshots.some(({ state }) => state === 'damaged'),
   };
-  const merged = rememberFiles(rememberCatalog(destination, memory.catalog), listing.added);
+  const merged = rememberFiles(rememberCatalog(destination, memory.catalog, folder), listing.added);
   return withMemory(listed, { ...merged, catalog_version: memory.catalog_version });
 }
 

@@ -108,7 +108,10 @@ export function addOtherCauses(repair: string, destination: DestinationState, st
   const accept = `If they were deleted on purpose, run ${acceptCommand('missing', [destination], state)}`;
   const declare =
     'If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does';
-  return addReload(`${first}. ${accept}. ${declare}`, state);
+  const unreadable = destination.read_failure
+    ? '. This host cannot read the catalog, so retention on another node might have deleted them'
+    : '';
+  return addReload(`${first}${unreadable}. ${accept}. ${declare}`, state);
 }
 
 /** Returns the command that accepts a problem at these destinations, and where to run it if that matters. */

@@ -12,7 +12,7 @@
 
 import type { Fields } from '../../base/fields.ts';
 import { joinKey, type ObjectKey } from '../../base/object-key.ts';
-import { hasCode, SnapshotError } from '../../errors.ts';
+import { type ErrorCode, hasCode, SnapshotError } from '../../errors.ts';
 import { type Manifest, ManifestSchema } from '../../snapshot/manifest.ts';
 import { damageKey, manifestKey, storedName } from '../../snapshot/name.ts';
 import { parseRecord } from '../../snapshot/record-fields.ts';
@@ -24,6 +24,15 @@ export interface SnapshotFolder extends SignedFolder {
   /** If set, every snapshot is stored under this name plus `.snap`, and replaces the previous one. */
   readonly staticName?: string | undefined;
   readonly cache: SnapshotCache;
+  /** The listed catalog files that are not trusted, by their fingerprint, so that none is read twice. */
+  readonly rejectedCatalogs: Map<string, RejectedCatalog>;
+}
+
+export interface RejectedCatalog {
+  readonly code: ErrorCode;
+  readonly message: string;
+  /** Whether the file has a signature, trusted or not. This is only read if it matters. */
+  readonly hasSignature?: boolean;
 }
 
 /** What listings have read about each snapshot, by its name, so that no manifest is read twice. */

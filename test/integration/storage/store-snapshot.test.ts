@@ -44,7 +44,14 @@ let folder: SnapshotFolder;
 
 function folderAt(path: string, changes: Partial<SnapshotFolder> = {}): SnapshotFolder {
   const storage = openStorage({ kind: 'local', block: { path } });
-  return { storage, prefix: keyPrefix('prod'), signatures: undefined, cache: new Map(), ...changes };
+  return {
+    storage,
+    prefix: keyPrefix('prod'),
+    signatures: undefined,
+    cache: new Map(),
+    rejectedCatalogs: new Map(),
+    ...changes,
+  };
 }
 
 beforeEach(async () => {

@@ -136,6 +136,11 @@ const topicsOf = ({ state, clock }: ClusterFixture) =>
 const catalogsIn = ({ objects }: MemoryStorage) =>
   [...objects.keys()].filter((key) => key.includes('/catalog-')).sort();
 
+const revisionsIn = (storage: MemoryStorage) =>
+  catalogsIn(storage).map((key) => revisionOf(key.replace('snaps/manifests/', '')));
+
+const revisionKnownTo = ({ state }: ClusterFixture) => state.destinations[0]?.catalog?.revision;
+
 /** Returns the times of the stored snapshots without their dates, such as "13:00". */
 const timesOfDayIn = (storage: MemoryStorage) => snapshotTimesIn(storage).map((time) => time.slice(11));
 
@@ -272,6 +277,178 @@ describe('an attacker who can write to a destination with signatures', () => {
     await runDaemons([watcher], MINUTE_MS);
     expect(topicsOf(watcher)).toEqual([]);
   });
+});
+
+describe.each([true, false])('junk named like a catalog, with signatures: %s', (isSigned) => {
+  /** Runs a leader until it has stored revision 1, and then adds junk with the names of these revisions. */
+  async function addJunk(revisions: readonly number[]) {
+    const cluster = await createCluster({}, isSigned);
+    const { aws, leader, standby, clock } = cluster;
+    await runDaemons([leader, standby], 0.5 * HOUR_MS);
+    const junk = { bytes: Buffer.from('{}'), modifiedAt: clock.now() };
+    const keys = revisions.map((revision) => `snaps/manifests/${catalogName(revision)}`);
+    for (const key of keys) aws.objects.set(key, junk);
+    return { ...cluster, keys };
+  }
+
+  it('does not raise the revision', async () => {
+    const { aws, leader } = await addJunk([900_000, 1_800_000, 9_999_999_999]);
+    await runDaemons([leader], HOUR_MS);
+    expect(revisionsIn(aws)).toEqual([1, 2]);
+  });
+
+  it('does not block the next revision, even if it cannot be deleted', async () => {
+    const { aws, leader, standby, keys } = await addJunk([2, 3, 4, 5, 500]);
+    for (const key of keys) aws.locked.add(key);
+    await runDaemons([leader, standby], 2 * HOUR_MS);
+    expect([leader, standby].map(revisionKnownTo)).toEqual([7, 7]);
+    expect([leader, standby].map(topicsOf)).toEqual([[], []]);
+  });
+
+  it('does not block the next revision if it appears during each upload', async () => {
+    const { aws, leader, clock } = await addJunk([]);
+    let remaining = 5;
+    aws.step = async (step, key) => {
+      if (step === 'open' && key.includes('/catalog-') && remaining-- > 0)
+        aws.objects.set(key, { bytes: Buffer.from('{}'), modifiedAt: clock.now() });
+    };
+    expect(await prune(leader)).toMatchObject({ revision: 7 });
+  });
+
+  it('is not mistaken for old revisions that cannot be deleted', async () => {
+    const { aws, leader, put: putRecord } = await addJunk([]);
+    await runDaemons([leader], 11 * HOUR_MS);
+    for (let revision = 1; revision <= 10; revision++) await putRecord(catalogName(revision), {});
+    await runDaemons([leader], HOUR_MS);
+    expect(revisionsIn(aws)).toEqual([12, 13]);
+  });
+
+  it('is only downloaded once', async () => {
+    const { aws, standby, keys } = await addJunk([500]);
+    await runDaemons([standby], 10 * MINUTE_MS);
+    expect(aws.steps.splice(0)).toContain(`read ${keys[0]}`);
+    await runDaemons([standby], 10 * MINUTE_MS);
+    expect(aws.steps).toContain('list snaps/manifests/');
+    expect(aws.steps).not.toContain(`read ${keys[0]}`);
+  });
+
+  it('is removed even if there is too much of it to read at once', async () => {
+    const { aws, leader, standby } = await addJunk(Array.from({ length: 115 }, (_, index) => 500 + index));
+    await runDaemons([leader, standby], 2 * HOUR_MS);
+    expect(revisionsIn(aws)).toEqual([2, 3]);
+    expect([leader, standby].map(topicsOf)).toEqual([[], []]);
+  });
+
+  it('does not hide missing snapshots if it makes the catalog unreadable', async () => {
+    const { aws, leader, standby, clock, keys } = await addJunk([500]);
+    failReading(aws, IN_ARCHIVE_TIER, (key) => keys.includes(key));
+    const [lost = ''] = snapshotNamesIn(aws);
+    deleteMatching(aws, lost);
+    await runDaemons([leader, standby], 20 * MINUTE_MS);
+    expect([leader, standby].map(({ state }) => state.destinations[0]?.missing)).toEqual([[lost], [lost]]);
+    expect(findProblems(standby.state, clock.now())).toMatchObject([
+      { topic: 'missing', fix: expect.stringContaining('retention on another node') },
+      { topic: 'unreadable' },
+    ]);
+  });
+
+  it('does not raise the revision to its end if you accept that it is unreadable', async () => {
+    const { aws, leader, clock, keys } = await addJunk([9_999_999_999]);
+    failReading(aws, IN_ARCHIVE_TIER, (key) => keys.includes(key));
+    const { loop, stop } = startLoopWithRetention(leader);
+    await clock.advance(MINUTE_MS);
+    await loop.accept('aws', { what: 'missing', confirm: 'all' });
+    await stop();
+    expect(revisionsIn(aws)).toEqual([1, 2]);
+  });
+});
+
+it('reports missing snapshots although forged files look as if the leader had a new signing key', async () => {
+  const { aws, leader, standby, clock, put: putRecord } = await createCluster({}, true);
+  await runDaemons([leader, standby], 2.5 * HOUR_MS);
+  const lost = snapshotNamesIn(aws).slice(0, 2);
+  const forger = new Signatures({ cluster: 'prod', signingKey: createKeyPair().signingKey });
+  await putRecord(catalogName(4), { ...leader.state.destinations[0]!.catalog!, revision: 4 }, forger);
+  addSnapshot(aws, clock.now());
+  for (const name of lost) deleteMatching(aws, name);
+
+  await runDaemons([leader, standby], 20 * MINUTE_MS);
+
+  for (const node of [leader, standby]) {
+    expect(node.state.destinations[0]?.missing).toEqual(lost.toReversed());
+    expect(topicsOf(node)).toEqual(['missing', 'unreadable', 'unsigned']);
+  }
+});
+
+describe('a forged catalog with the highest revision, without signatures,', () => {
+  async function forgeCatalog(changes: Partial<Catalog> = {}) {
+    const cluster = await createCluster(keepLast(1));
+    const { leader, addNode, put: putRecord } = cluster;
+    const watcher = await addNode('watcher');
+    await runDaemons([leader, watcher], 0.5 * HOUR_MS);
+    const forged = { ...leader.state.destinations[0]!.catalog!, revision: 9_999_999_999, ...changes };
+    await putRecord(catalogName(forged.revision), { ...forged, record: 'catalog' });
+    await runDaemons([watcher], 20 * MINUTE_MS);
+    expect(revisionKnownTo(watcher)).toBe(9_999_999_999);
+    return { ...cluster, watcher };
+  }
+
+  it.each([
+    '2026-03-01T12:00:00.000Z',
+    '9999-01-01T00:00:00.000Z',
+  ])('is forgotten by a watcher once it is gone, if it is dated %s', async (stored_at) => {
+    const { aws, leader, watcher } = await forgeCatalog({ stored_at });
+    deleteMatching(aws, catalogName(9_999_999_999));
+    await runDaemons([leader, watcher], 2 * HOUR_MS);
+    expect([revisionKnownTo(watcher), topicsOf(watcher)]).toEqual([3, []]);
+  });
+
+  it('makes the leader count from the beginning again, and the watcher follow it', async () => {
+    const { aws, leader, watcher } = await forgeCatalog();
+    await runDaemons([leader, watcher], 2 * HOUR_MS);
+    expect(revisionsIn(aws)).toEqual([2, 3]);
+    expect([leader, watcher].map(revisionKnownTo)).toEqual([3, 3]);
+    expect([leader, watcher].map(topicsOf)).toEqual([[], []]);
+  });
+});
+
+describe('a destination that was rolled back', () => {
+  async function rollBack(isSigned: boolean) {
+    const cluster = await createCluster({}, isSigned);
+    const { aws, leader, standby } = cluster;
+    await runDaemons([leader, standby], 0.5 * HOUR_MS);
+    const earlier = new Map(aws.objects);
+    await runDaemons([leader, standby], 3 * HOUR_MS);
+    aws.objects.clear();
+    for (const [key, object] of earlier) aws.objects.set(key, object);
+    return cluster;
+  }
+
+  it('is reported even without signatures', async () => {
+    const { standby } = await rollBack(false);
+    await runDaemons([standby], 20 * MINUTE_MS);
+    expect(standby.state.destinations[0]?.missing).toHaveLength(3);
+  });
+
+  it('is still reported with signatures after a leader without state has stored a lower revision', async () => {
+    const { standby, addNode } = await rollBack(true);
+    await runDaemons([await addNode('vault-0'), standby], 20 * MINUTE_MS);
+    expect(standby.state.destinations[0]?.missing).toHaveLength(3);
+  });
+});
+
+it('keeps nothing of a forged manifest that has far more raft nodes than a cluster', async () => {
+  const { aws, standby, clock } = await createCluster();
+  const createServers = (length: number) =>
+    Array.from({ length }, (_, index) => ({
+      id: `9c8a5f2e-0000-4000-8000-${String(index).padStart(12, '0')}`,
+      address: `vault-${index}.vault-internal.vault.svc.cluster.local:8201`,
+      voter: true,
+    }));
+  addSnapshot(aws, new Date(+clock.now() - MINUTE_MS), { raft_servers: createServers(50) });
+  addSnapshot(aws, clock.now(), { raft_servers: createServers(1000) });
+  const [forged, real] = (await checkNow(standby)).destinations[0]!.snapshots;
+  expect([forged?.state, forged?.manifest, real?.state]).toEqual(['suspicious', undefined, 'verified']);
 });
 
 it('refuses an acceptance before the first check, which would lose it', async () => {

@@ -28,11 +28,10 @@ const CLOSE_BRACE = 0x7d;
 /** Whether the JSON might have more than this many values. Commas and brackets in strings count, too. */
 export function hasMoreValuesThan(json: Buffer, maxValues: number): boolean {
   let values = 1;
-  for (let index = 0; index < json.length && values <= maxValues; index++) {
-    const byte = json[index];
-    if (byte === COMMA || byte === OPEN_BRACKET || byte === OPEN_BRACE) values++;
-  }
-  return values > maxValues;
+  for (const byte of [COMMA, OPEN_BRACKET, OPEN_BRACE])
+    for (let index = json.indexOf(byte); index >= 0; index = json.indexOf(byte, index + 1))
+      if (++values > maxValues) return true;
+  return false;
 }
 
 /**

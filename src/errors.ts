@@ -338,7 +338,8 @@ export type StackTrace = readonly string[];
 export function reasonOf(error: unknown): string {
   if (!(error instanceof Error && 'code' in error)) return String(error).replace(/^Error: /, '');
   const { code, errno }: NodeJS.ErrnoException = error as NodeJS.ErrnoException;
-  return errno === undefined ? String(code) : `${getSystemErrorMessage(errno)} (${code})`;
+  // Node's error numbers are negative, except those from calls such as `setuid`.
+  return errno === undefined ? String(code) : `${getSystemErrorMessage(-Math.abs(errno))} (${code})`;
 }
 
 /**

@@ -6,7 +6,7 @@
 //
 // The directories do not count, because HashiCorp's package gives /etc/vault.d to the user `vault`. That user
 // can replace a file at any moment, so the rule is applied to the file that was opened, not to its name.
-// `cli/drop-root.ts` has what happens if a file is not trusted, and docs/security.md names the limits.
+// `cli/root/drop-root.ts` has what happens if a file is not trusted, and docs/security.md names the limits.
 //
 // - `switch-user.ts` starts a process as another user.
 // - `path-owner.ts` finds out who can change a program or a directory.

@@ -17,7 +17,7 @@ const PUBLIC_VARIABLES = [
   /^(JOURNAL_STREAM|NOTIFY_SOCKET|WATCHDOG_USEC|INVOCATION_ID|KUBERNETES_SERVICE_HOST)$/,
   // These say where the servers are, and how to recognize them.
   /^(VAULT|BAO)_(ADDR|NAMESPACE|CACERT|CAPATH|TLS_SERVER_NAME|SKIP_VERIFY)$/,
-  /^(AWS_(DEFAULT_)?REGION|NODE_EXTRA_CA_CERTS|SSL_CERT_(FILE|DIR))$/,
+  /^(AWS_(DEFAULT_)?REGION|AWS_EC2_METADATA_DISABLED|NODE_EXTRA_CA_CERTS|SSL_CERT_(FILE|DIR))$/,
   /^(https?|no)_proxy$/i,
 ];
 /** Matches a URL with a user or a password, but not the name of an abstract socket, which begins with "@". */

@@ -18,7 +18,7 @@ it.each([
   'drill',
   'shell',
   'diff 1d',
-  'emergency-kit',
+  'emergency-kit kit.json',
   'verify --keys -',
 ])('refuses "%s" before any question or request if others can write to the configuration', async (command) => {
   const vault = await startFakeLeader();
@@ -67,7 +67,7 @@ it.each([
 
 it("lets an ordinary user's commands without keys use any file", async () => {
   const { config, put } = await createCliFixture();
-  await put(1);
+  await put(0);
   await chmod(config, WORLD_WRITABLE);
   expect(await runCommand(['list', '--config', config])).toMatchObject({ code: 0, stderr: '' });
 });

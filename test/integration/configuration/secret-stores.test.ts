@@ -24,8 +24,6 @@ import { until } from '../../support/helpers/wait.ts';
 const DESTINATION = { local_storage: { path: '/srv/snapshots' } };
 const TOKEN = infisicalReference('TOKEN');
 const TOKEN_NAME = `infisical ${PROJECT}/prod/TOKEN`;
-/** Stands for a file owner who is not root. */
-const _UNTRUSTED_OWNER = { uid: process.getuid!(), gid: process.getgid!() };
 
 type Options = NonNullable<Parameters<typeof writeAndLoad>[1]>;
 

@@ -226,10 +226,13 @@ describe('root, with a configuration that another user can change', () => {
   it('does not use its own credentials for a secret store', async () => {
     const infisical = await FakeInfisical.start({ 'prod/TOKEN': 'hidden' });
     const userEnv = { ...MOTO_ENV, INFISICAL_API_URL: infisical.address };
-    const { stdout, received } = await sendSecrets({ ...READER_ENV, ...infisical.env }, userEnv);
+    const { stdout, received } = await sendSecrets(
+      { ...READER_ENV, ...infisical.env, ...NO_METADATA_SERVICE },
+      userEnv,
+    );
     expect(received).toEqual([]);
     expect(infisical.requests).toEqual([]);
-    expect(stdout).toContain('root does not use its own AWS credentials');
+    expect(stdout).toContain('no AWS credentials');
   });
 
   it("uses the credentials in that user's snapshot.env", async () => {

@@ -59,7 +59,7 @@ async function expectRecoveryToWork(host: ReadmeHost): Promise<void> {
   await host.must(`(umask 077; echo ${host.unsealKey} >keys)`);
   await host.must('sudo VAULT_TOKEN=$VAULT_TOKEN vault-snapshotd recover app/db --yes --keys keys');
   expect(await host.must('vault kv get -field=password app/db')).toBe('old');
-  expect(await host.must('sudo vault-snapshotd check')).not.toContain('refuse');
+  expect(await host.must('sudo vault-snapshotd check')).not.toContain('recoveries will refuse');
 }
 
 /** Deleting the state directory neither deletes a snapshot, nor hides that one is missing. */

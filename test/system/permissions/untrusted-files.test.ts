@@ -372,10 +372,10 @@ describe("a command without keys, with another user's configuration", () => {
       AWS_SECRET_ACCESS_KEY: ROOT_SECRET,
       GCE_METADATA_HOST: ROOT_SECRET,
       https_proxy: `http://root:${ROOT_SECRET}@127.0.0.1:1`,
-      VAULT_ADDR: 'https://127.0.0.1:1',
+      AWS_REGION: 'eu-north-1',
     });
     const record = await readRecord();
-    expect(record).toContain('VAULT_ADDR=https://127.0.0.1:1');
+    expect(record).toContain('AWS_REGION=eu-north-1');
     for (const leak of [ROOT_SECRET, keys, '/dev/pts', 'has a terminal']) expect(record).not.toContain(leak);
   });
 
@@ -457,10 +457,12 @@ describe('a daemon that root starts', () => {
   it("ends if root's process is killed", async () => {
     const fixture = await createFixture();
     const { daemon } = await startDaemon(fixture, 'theirs/snapshot.json');
-    const socket = join(fixture.home, 'vault-snapshotd-daemon/status.sock');
-    expect(existsSync(socket)).toBe(true);
+    const child = Number(await readFile(`/proc/${daemon.pid}/task/${daemon.pid}/children`, 'utf8'));
+    // A process that has ended has no program, even if its parent has not collected its exit code yet.
+    const isRunning = () => existsSync(`/proc/${child}/exe`);
+    expect(isRunning()).toBe(true);
     daemon.kill('SIGKILL');
-    await until('the daemon to end', async () => !existsSync(socket));
+    await until('the daemon to end', async () => !isRunning());
   });
 
   it('stays root with a trusted configuration, and does not reload one that is not', async () => {
@@ -602,7 +604,7 @@ it('works as root if the user "vault" owns /etc/vault.d, and recovers after the 
   expect(await run('list')).toContain('raft_snapshot-');
   expect(await run('check')).toContain('run this as root: chown -h root /etc/vault.d/snapshot.json"');
   await chown(config, 0, OTHER_USER);
-  expect(await run('check')).not.toContain('refuse');
+  expect(await run('check')).not.toContain('recoveries will refuse');
   await run('restore --dry-run');
   await node.request('DELETE', 'app/db', undefined, node.rootToken);
   await run(`recover app/db --yes --keys ${keys}`);

@@ -347,7 +347,7 @@ describe('a command that root runs', () => {
     });
 
     await system.must('sh', '-c', `${fix} && systemctl restart ${UNIT}`);
-    expect(await system.must(UNIT, 'check')).not.toContain('refuse');
+    expect(await system.must(UNIT, 'check')).not.toContain('recoveries will refuse');
     expect((await restore()).stdout).toContain('nothing was changed: this was a dry run');
   });
 

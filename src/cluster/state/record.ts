@@ -153,7 +153,8 @@ export function applyListing(
     // leader stores snapshots, and it reports such failures itself.
     alias_failure: role === 'standby' ? undefined : destination.alias_failure,
     protection_failure: role === 'standby' ? undefined : destination.protection_failure,
-    reachable_since: destination.failure ? listed_at : (destination.reachable_since ?? listed_at),
+    // A listing that began during an outage can succeed with a retry, so only its end shows that the outage is over.
+    reachable_since: destination.failure ? now.toISOString() : (destination.reachable_since ?? listed_at),
     last_drill: latestDrill(drills),
     // Keep listing while snapshots are missing or damaged, because an operator might copy them back at any
     // time.

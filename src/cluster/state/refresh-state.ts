@@ -224,7 +224,7 @@ async function refreshDestination(
     const error = state.role === 'watcher' ? listing : suggestWriteOnly(listing);
     return applyListingError(previous, error, cluster.log, now);
   }
-  return applyListing(previous, listing, destination, state.role, now);
+  return applyListing(previous, listing, destination, state.role, cluster.clock.now());
 }
 
 /**

@@ -124,6 +124,21 @@ describe('a check', () => {
     }
   });
 
+  it('records when an outage has ended, even if the listing began during it', async () => {
+    const { clock, aws, fixture } = await createHourlyCluster();
+    aws.inject({ step: 'list', error: DENIED });
+    await checkNow(fixture);
+
+    aws.step = async () => {
+      aws.step = async () => undefined;
+      clock.pass(MINUTE_MS);
+    };
+    await checkNow(fixture);
+
+    // A standby gives the leader one interval from this time before it sends an alert.
+    expect(fixture.state.destinations[0]?.reachable_since).toBe(todayAt('12:01').toISOString());
+  });
+
   it('reports an overdue snapshot even if the first listing hangs', async () => {
     const { clock, aws, fixture } = await createHourlyCluster();
     aws.inject({ step: 'list', error: 'hang' });

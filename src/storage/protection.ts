@@ -4,18 +4,15 @@
 //
 // A driver for a bucket therefore has a `BucketProtection`, which asks the service about a stored object.
 // `findMissingSafeguard()` uses it for each new snapshot. The `check` command uses it on small test objects,
-// which are called *probes*. The types are plain data with schemas, because root reaches some destinations
-// through the process of another user.
+// which are called *probes*.
 
-import * as v from 'valibot';
 import type { ObjectKey } from '../base/object-key.ts';
-import { DateString, type Parsed } from '../base/schema.ts';
 import { formatTime, MINUTE_MS } from '../base/units.ts';
 import { SnapshotError } from '../errors.ts';
 
-export const SafeguardSchema = v.object({
+export interface Safeguard {
   /** The configuration key, such as `s3_object_lock`. */
-  setting: v.string(),
+  readonly setting: string;
   /**
    * The kind of setting:
    *
@@ -27,61 +24,58 @@ export const SafeguardSchema = v.object({
    * - `encryption`: any other setting about encryption.
    * - `class`: the storage class.
    */
-  type: v.picklist(['lock', 'hold', 'named key', 'customer key', 'default key', 'encryption', 'class']),
+  readonly type: 'lock' | 'hold' | 'named key' | 'customer key' | 'default key' | 'encryption' | 'class';
   /** The mode of a lock, or the name of a key or class. It is never a secret. */
-  value: v.string(),
+  readonly value: string;
   /** How long a lock lasts. A lock has either this duration or the fixed date `endsAt`. */
-  durationMs: v.optional(v.number()),
-  endsAt: v.optional(v.string()),
-});
-export type Safeguard = Parsed<typeof SafeguardSchema>;
+  readonly durationMs?: number | undefined;
+  readonly endsAt?: string | undefined;
+}
 
 export function isLockOrHold({ type }: Safeguard): boolean {
   return type === 'lock' || type === 'hold';
 }
 
-const EvidenceSchema = v.object({
+/** What the service reports about one safeguard of an object. */
+export interface Evidence {
   /**
    * `reported` means that the object has the safeguard, and `missing` that it lacks it. With `unknown`, the
    * response proves neither.
    */
-  state: v.picklist(['reported', 'missing', 'unknown']),
-  detail: v.string(),
+  readonly state: 'reported' | 'missing' | 'unknown';
+  readonly detail: string;
   /** When a reported lock ends. */
-  until: v.optional(DateString),
+  readonly until?: string | undefined;
   /**
    * The name of the encryption key that the service reports for the object, even if it is not the configured
    * key.
    */
-  reportedKey: v.optional(v.string()),
-});
-/** What the service reports about one safeguard of an object. */
-export type Evidence = Parsed<typeof EvidenceSchema>;
+  readonly reportedKey?: string | undefined;
+}
 
-export const ObjectReportSchema = v.object({
-  /** The ID of the object's version. It is undefined if the bucket has no versioning. */
-  version: v.optional(v.string()),
-  /** Until when the object is locked, either by its own lock or by a retention setting of the bucket. */
-  lockedUntil: v.optional(DateString),
-  /** The mode of the lock that expires at `lockedUntil`. Only S3 reports it here. */
-  lockMode: v.optional(v.string()),
-  /** Whether the object has any hold, including one that the bucket imposes. */
-  isHeld: v.boolean(),
-  /** Each configured safeguard with the evidence about it, in the order of `BucketProtection.safeguards`. */
-  findings: v.array(v.object({ ...SafeguardSchema.entries, ...EvidenceSchema.entries })),
-});
 /** What the service reports about the locks, the encryption and the storage class of an object. */
-export type ObjectReport = Parsed<typeof ObjectReportSchema>;
-/** A safeguard, together with what the service reports about it. */
-export type Finding = ObjectReport['findings'][number];
+export interface ObjectReport {
+  /** The ID of the object's version. It is undefined if the bucket has no versioning. */
+  readonly version?: string | undefined;
+  /** Until when the object is locked, either by its own lock or by a retention setting of the bucket. */
+  readonly lockedUntil?: string | undefined;
+  /** The mode of the lock that expires at `lockedUntil`. Only S3 reports it here. */
+  readonly lockMode?: string | undefined;
+  /** Whether the object has any hold, including one that the bucket imposes. */
+  readonly isHeld: boolean;
+  /** Each configured safeguard with the evidence about it, in the order of `BucketProtection.safeguards`. */
+  readonly findings: readonly Finding[];
+}
 
-export const ListedVersionSchema = v.object({
-  name: v.string(),
-  version: v.optional(v.string()),
-  modifiedAt: DateString,
-  state: v.picklist(['current', 'noncurrent', 'delete marker']),
-});
-export type ListedVersion = Parsed<typeof ListedVersionSchema>;
+/** A safeguard, together with what the service reports about it. */
+export type Finding = Safeguard & Evidence;
+
+export interface ListedVersion {
+  readonly name: string;
+  readonly version?: string | undefined;
+  readonly modifiedAt: string;
+  readonly state: 'current' | 'noncurrent' | 'delete marker';
+}
 
 export interface VersionedKey {
   readonly key: ObjectKey;
@@ -89,24 +83,21 @@ export interface VersionedKey {
   readonly version?: string | undefined;
 }
 
-export const ProbeVariantSchema = v.variant('type', [
-  v.object({ type: v.literal('protected'), lockedUntil: v.optional(DateString) }),
-  v.object({ type: v.literal('invented key') }),
-]);
 /**
  * How the upload of a probe, a test object of the `check` command, differs from the settings. A `protected`
  * probe is stored like a snapshot, but its lock ends at `lockedUntil`. Without that date, it has no lock. An
  * `invented key` probe asks for `INVENTED_KEY` instead of the configured key.
  */
-export type ProbeVariant = Parsed<typeof ProbeVariantSchema>;
+export type ProbeVariant =
+  | { readonly type: 'protected'; readonly lockedUntil?: string | undefined }
+  | { readonly type: 'invented key' };
 
 /**
  * The name of an encryption key that does not exist. The `check` command tests that the service rejects it.
  */
 export const INVENTED_KEY = 'vault-snapshotd-no-such-key';
 
-export const UploadRoleSchema = v.picklist(['snapshot', 'other']);
-export type UploadRole = Parsed<typeof UploadRoleSchema>;
+export type UploadRole = 'snapshot' | 'other';
 
 /**
  * The requests with which a bucket's safeguards are inspected and tested. The methods that delete a version

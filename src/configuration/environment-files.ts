@@ -27,7 +27,7 @@ import { SECRET_STORES } from './stores/secret-stores.ts';
 export async function readEnvironmentFiles(
   cluster: ClusterSource,
   entries: readonly Entry[],
-  trustedUsers: TrustedUsers | undefined,
+  trustedUsers: TrustedUsers,
   diagnostics: Diagnostics,
 ): Promise<ReadonlyMap<string, Environment>> {
   const optionalFiles = [...entries.map(({ file }) => envFileOf(file)), cluster.envFile];

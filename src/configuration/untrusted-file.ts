@@ -21,17 +21,17 @@ export async function explainDistrust(file: UntrustedFile): Promise<Distrust> {
   return { path: file.path, reason: await describeFlaw(file), fix };
 }
 
-/** Rethrows an error. An `UntrustedFile` becomes a refusal that says how to make the file root's. */
-export async function refuseUntrustedFile(error: unknown): Promise<never> {
+/** Rethrows an error. An `UntrustedFile` becomes a refusal that, by default, says how to make the file root's. */
+export async function refuseUntrustedFile(error: unknown, advice?: string): Promise<never> {
   if (!(error instanceof UntrustedFile)) throw error;
   const { path, reason, fix } = await explainDistrust(error);
-  throw new SnapshotError('refused', `${path}: not trusted, because ${reason}`, { advice: fix });
+  throw new SnapshotError('refused', `${path}: not trusted, because ${reason}`, { advice: advice ?? fix });
 }
 
 async function describeFlaw({ stats, flaw, writer }: UntrustedFile): Promise<string> {
   if (flaw === 'owner') {
     const owner = `the user "${await findUserName(stats.uid)}"`;
-    return stats.isSymbolicLink() ? `it is a link of ${owner}` : `it belongs to ${owner}`;
+    return stats.isSymbolicLink() ? `it is a link that belongs to ${owner}` : `it belongs to ${owner}`;
   }
   if (stats.mode & ALL_CAN_WRITE) return 'all users can write to it';
   if (writer.gid !== stats.gid) return 'its group, or a user in its ACL, can write to it';

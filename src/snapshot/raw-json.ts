@@ -64,7 +64,8 @@ export function readString(value: Buffer | undefined): string | undefined {
  * Strings and numbers are copied as they are. Throws `storage_mismatch` if they are nested too deeply.
  */
 export function toCanonicalJson(fields: RawFields): Buffer {
-  // Without whitespace, no value gets longer. Each field also needs a colon and a comma.
+  // Valid JSON does not get longer. Other input might be cut off, and then has no valid signature. Each field
+  // also needs a colon and a comma.
   let maxBytes = '{}'.length;
   for (const [name, value] of fields) maxBytes += Buffer.byteLength(JSON.stringify(name)) + value.length + 2;
   const writer = new CanonicalWriter(maxBytes);

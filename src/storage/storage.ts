@@ -9,7 +9,6 @@
 // - `protection.ts` describes the locks, encryption keys and storage classes of a bucket.
 // - `snapshots/` knows the files of a cluster: snapshots, manifests, damage markers and drill records.
 // - `probe/` tests a destination for the `check` command.
-// - `remote/` lets root use a destination through a process of a less privileged user.
 
 import {
   IdleTimeout,

@@ -98,7 +98,8 @@ const groupsByUser = new Map<number, readonly number[]>();
 
 /**
  * Returns the owner of a file, and a group to act with: the file's group if the owner is a member, otherwise
- * the owner's primary group. If that would be root's group, the group of `nobody` is used instead.
+ * the owner's primary group. An owner without an account, as in a container, gets the file's group. If the
+ * result would be root's group, the group of `nobody` is used instead.
  */
 export async function findOwnerWithGroup({ uid, gid }: Stats): Promise<User> {
   const groups = groupsByUser.get(uid) ?? (await listGroups(uid));

@@ -1,4 +1,4 @@
-// Lets root start a process as another user, who can then make that process do anything. So the process must
+// Lets root start a process as another user, who might control its configuration. So the process must
 // get nothing of root's: no terminal, no open files, no working directory and no secret variables.
 
 import { type ChildProcess, type IOType, spawn } from 'node:child_process';

@@ -107,11 +107,11 @@ function findHiddenConfig(path: string, filesRead: readonly string[]): readonly 
 }
 
 /**
- * Returns the users whose files this command can use. Returns undefined if it can use any file, because it has
- * neither root's privileges nor keys to lose.
+ * Returns the users whose files this command can use. A command that has neither root's privileges nor keys to
+ * lose can use any file.
  */
-export function findTrustedUsers(context: CommandContext): TrustedUsers | undefined {
-  return context.host.isRoot || handlesKeys(context) ? trustedUsersOf(context.host) : undefined;
+export function findTrustedUsers(context: CommandContext): TrustedUsers {
+  return context.host.isRoot || handlesKeys(context) ? trustedUsersOf(context.host) : 'everyone';
 }
 
 /**

@@ -39,7 +39,9 @@ export async function dropRoot(command: ParsedCommand, host: Host): Promise<numb
   const distrust = untrusted && (await explainDistrust(untrusted));
   const isOnTerminal = host.isStdoutTerminal && host.isStderrTerminal;
   const variables = {
-    ...passOnDistrust(distrust ?? (name === 'check' ? await findDistrust(flags, host) : undefined)),
+    ...passOnDistrust(
+      distrust ?? (name === 'check' ? await findFileThatRecoveriesRefuse(flags, host) : undefined),
+    ),
     ...(isOnTerminal && { [TERMINAL_WIDTH_VARIABLE]: String(host.columns()) }),
   };
 
@@ -53,7 +55,7 @@ export async function dropRoot(command: ParsedCommand, host: Host): Promise<numb
 }
 
 /** Returns the first file that a recovery would refuse, if it used the same `--config` as this command. */
-export async function findDistrust(flags: Flags, host: Host): Promise<Distrust | undefined> {
+export async function findFileThatRecoveriesRefuse(flags: Flags, host: Host): Promise<Distrust | undefined> {
   const isDefault = (flags.config ?? CONFIG_PATH) === CONFIG_PATH;
   const untrusted = await findFirstUntrusted(
     findConfig(isDefault ? { config: RECOVERY_CONFIG_PATH } : flags),

@@ -10,7 +10,7 @@ import { startAsUser } from '../../base/users/switch-user.ts';
 import { prepareStateDirectoryFor } from '../../configuration/state-directory.ts';
 import { SnapshotError } from '../../errors.ts';
 
-/** The variables of root that the other user gets, because they are no secrets. */
+/** The variables of root that the other user gets, because they are not secret. */
 const PUBLIC_VARIABLES = [
   /^(PATH|LANG|LC_\w+|TZ|TERM|NO_COLOR|MALLOC_TRIM_THRESHOLD_)$/,
   // These connect the daemon with its supervisor.

@@ -1,4 +1,4 @@
-import { readFile, realpath } from 'node:fs/promises';
+import { realpath } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
@@ -12,7 +12,7 @@ import { type Entry, invalidConfiguration, parseEntries, positionOf } from './en
  */
 export async function readEntries(
   path: string,
-  trustedUsers: TrustedUsers | undefined,
+  trustedUsers: TrustedUsers,
   includedBy: readonly string[] = [],
 ): Promise<readonly Entry[]> {
   const ownEntries = parseEntries(await readConfigurationFile(path, trustedUsers), path);
@@ -36,14 +36,11 @@ export function extendEntries(base: readonly Entry[], ownEntries: readonly Entry
 }
 
 /**
- * Reads a file that is part of a configuration. With `trustedUsers`, this throws `UntrustedFile` if anyone else
+ * Reads a file that is part of a configuration. Throws `UntrustedFile` if anyone besides `trustedUsers`
  * can change the file. Callers must let that error pass, even if they can do without the file.
  */
-export async function readConfigurationFile(
-  path: string,
-  trustedUsers: TrustedUsers | undefined,
-): Promise<string> {
-  const read = () => (trustedUsers ? readTrustedFile(path, trustedUsers) : readFile(path));
+export async function readConfigurationFile(path: string, trustedUsers: TrustedUsers): Promise<string> {
+  const read = () => readTrustedFile(path, trustedUsers);
   const bytes = await unlessFileSystemHangs(path, read).catch(async (cause: unknown) => {
     if (cause instanceof UntrustedFile) throw cause;
     const advice = await adviceFor(path, cause);

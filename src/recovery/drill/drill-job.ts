@@ -6,6 +6,7 @@ import type { Semaphore } from '../../base/async/parallel.ts';
 import type { Host } from '../../base/host.ts';
 import { ErrorCodeSchema, parseJson, tryParse } from '../../base/schema.ts';
 import type { ScheduleRule } from '../../base/time/schedule.ts';
+import { STARTED_BY_DAEMON_VARIABLE } from '../../base/users/trusted-file.ts';
 import type { Job } from '../../cluster/jobs/job.ts';
 import { latestDrill } from '../../cluster/state/cluster-state.ts';
 import { SnapshotError, throwIfAborted } from '../../errors.ts';
@@ -49,7 +50,8 @@ async function runDrillCommand({ host, path, name }: DrillJobOptions, signal: Ab
   const args = [...programArgs, 'drill', '--json', '--config', path];
   if (name) args.push('--cluster', name);
 
-  const child = spawn(program, args, { env: host.env, stdio: ['ignore', 'pipe', 'ignore'] });
+  const env = { ...host.env, [STARTED_BY_DAEMON_VARIABLE]: 'true' };
+  const child = spawn(program, args, { env, stdio: ['ignore', 'pipe', 'ignore'] });
   signal.addEventListener('abort', () => child.kill('SIGTERM'), { once: true });
   const [output] = await Promise.all([text(child.stdout), once(child, 'exit')]);
   return output;

@@ -27,6 +27,10 @@ interface Stanzas {
   readonly targets: readonly HostPort[];
 }
 
+/** The file might be Vault's own configuration, which Vault could no longer read with another owner. */
+const COPY_SEAL_ADVICE =
+  'copy the "seal" stanza to a file that only you or root can change, and set "drill.seal_file" to it';
+
 /**
  * Reads the HCL stanzas for an isolated server from `file`, which is the configuration key "drill.seal_file".
  * The `seal` stanzas are dropped if the snapshot needs no KMS. `allowedAddresses` is the configuration key
@@ -41,7 +45,7 @@ export async function readStanzas(
   // No other user may control this file, because the server gets access to every file that the stanzas name.
   const reading = file === undefined ? Promise.resolve('') : readTrustedFile(file, trustedUsers).then(String);
   const fileText = await reading.catch((error: unknown) => {
-    if (error instanceof UntrustedFile) return refuseUntrustedFile(error);
+    if (error instanceof UntrustedFile) return refuseUntrustedFile(error, COPY_SEAL_ADVICE);
     // The file may be missing if the snapshot needs no KMS. The configured path can contain "{cluster}", so
     // that each cluster has a separate file, and a cluster without a KMS might have no such file.
     if (!needsKms && isFileSystemError(error, 'ENOENT')) return '';

@@ -700,7 +700,7 @@ it.each([
   ['check', `${HTTPS}\ntls: {ca_cert: /dev/null}`, '', /null: not a regular file/],
   ['check', K8S, '', /shadow: permission denied/],
   ['check', '', 'token_path: THEIRS/link', /root does not follow another user's link/],
-  ['check', '', 'env_file: THEIRS/link', /root does not trust \S+link, because it is a link of/],
+  ['check', '', 'env_file: THEIRS/link', /root does not trust \S+link, because it is a link that/],
   ['drill', '', 'env_file: THEIRS/key.env', /key.env: not trusted/],
   ['drill', '', 'spool_path: THEIRS', /vault-snapshotd-root: another user can change it/],
   ['drill', '', 'drill: {server: /bin/true, seal_file: THEIRS/link}', /link: not trusted/],
@@ -710,6 +710,7 @@ it.each([
   const expand = (text: string) => text.replaceAll('THEIRS', theirDirectory);
   await fixture.put(LATEST);
   await chmod(fixture.home, 0o1777);
+  await mkdir(inHome('state'), { recursive: true });
   await linkAsOtherUser('/etc/shadow', inHome('theirs/link'));
   await writeAsOtherUser(
     inHome('theirs/key.env'),

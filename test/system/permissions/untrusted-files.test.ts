@@ -112,7 +112,10 @@ describe('a file', () => {
     ['chgrp disk $0 && chmod g+w', 'the group "disk" can write to it'],
     ['chmod o+w', 'all users can write to it'],
     ['setfacl -m u:daemon:rw', 'its group, or a user in its ACL, can write to it'],
-    ['mv $0 $0.real && ln -s $0.real $0 && chown -h daemon', 'it is a link of the user "daemon"'],
+    [
+      'mv $0 $0.real && ln -s $0.real $0 && chown -h daemon',
+      'it is a link that belongs to the user "daemon"',
+    ],
   ])('is not trusted after "%s", until root has run the fix', async (change, reason) => {
     const fixture = await createFixture();
     const config = await fixture.write('root.json', fixture.destination);
@@ -137,7 +140,7 @@ describe('a file', () => {
     await fixture.write('private/root.json', fixture.destination);
     const link = await fixture.link(join(fixture.home, 'private'), 'theirs/link');
     expect(await findRefusal(fixture, join(link, 'root.json'))).toMatchObject({
-      fact: `${link}: not trusted, because it is a link of the user "daemon"`,
+      fact: `${link}: not trusted, because it is a link that belongs to the user "daemon"`,
     });
   });
 
@@ -425,8 +428,14 @@ describe("a command without keys, with another user's configuration", () => {
 
 describe('a daemon that root starts', () => {
   /** Starts the daemon, and waits for its first snapshot. */
-  async function startDaemon({ home, theirs, vault, destination, write }: Fixture, name: string) {
-    const config = await write(name, { addr: vault.address, token: 'given', ...destination });
+  async function startDaemon(
+    { home, theirs, vault, destination, write }: Fixture,
+    name: string,
+    settings = {},
+    mode = 0o644,
+  ) {
+    const config = await write(name, { addr: vault.address, token: 'given', ...destination, ...settings });
+    await chmod(config, mode);
     const [program, ...args] = [...BUNDLE_COMMAND, '--config', config];
     const daemon = spawn(program, args, { env: { PATH, STATE_DIRECTORY: join(home, 'state') } });
     onTestFinished(() => void daemon.kill('SIGKILL'));
@@ -463,6 +472,16 @@ describe('a daemon that root starts', () => {
     expect(isRunning()).toBe(true);
     daemon.kill('SIGKILL');
     await until('the daemon to end', async () => !isRunning());
+  });
+
+  it('runs its scheduled drills with the same file, although a drill by hand refuses it', async () => {
+    const fixture = await createFixture();
+    const drill = { drill_schedule: '2s', drill: { server: '/bin/false' } };
+    const { config } = await startDaemon(fixture, 'theirs/snapshot.json', drill, 0o666);
+    // The drill gets as far as starting its server.
+    const findFailure = async () => /restore drill failed.*/.exec(await fixture.run('status', config))?.[0];
+    expect(await until('the drill to fail', findFailure)).toContain('isolated server');
+    expect(await fixture.run('drill', config)).toContain(`${config}: not trusted`);
   });
 
   it('stays root with a trusted configuration, and does not reload one that is not', async () => {

@@ -298,7 +298,7 @@ describe('a command that root runs', () => {
   it('recovers with the configuration of the service, even in a directory of another user', async () => {
     await stopService();
     await fixture.system.must('vault-snapshotd', 'snapshot');
-    await fixture.system.must('chown', 'nobody', '/etc/vault.d');
+    await fixture.system.must('sh', '-ec', `chown nobody /etc/vault.d; chown root ${CONFIG}`);
     const login = [`VAULT_ADDR=${fixture.vault.address}`, `VAULT_TOKEN=${fixture.vault.rootToken}`];
     const { stdout, stderr } = await fixture.system.run(
       'env',

@@ -4,7 +4,7 @@ import type { ChildProcess } from 'node:child_process';
 import * as v from 'valibot';
 import { unlessAborted } from '../../../base/async/timeout.ts';
 import { type Host, SERVE_DISK_FLAG } from '../../../base/host.ts';
-import { Count } from '../../../base/schema.ts';
+import { Count, tryParse } from '../../../base/schema.ts';
 import type { User } from '../../../base/users/accounts.ts';
 import { startAsUser } from '../../../base/users/switch-user.ts';
 import { SnapshotError } from '../../../errors.ts';
@@ -106,7 +106,12 @@ class DiskProcess {
   }
 
   #receive(message: unknown): void {
-    const { id, result, systemError, fault } = v.parse(DiskResponseSchema, message);
+    const parsed = tryParse(DiskResponseSchema, message);
+    if (!parsed) {
+      this.stop();
+      return;
+    }
+    const { id, result, systemError, fault } = parsed;
     const response = this.#pending.get(id);
     if (systemError) response?.reject(Object.assign(new Error(), systemError));
     else if (fault) response?.reject(new SnapshotError(fault.code, fault.message, fault));

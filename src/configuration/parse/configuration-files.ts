@@ -2,8 +2,10 @@ import { realpath } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
+import { findGroupName } from '../../base/users/accounts.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
+import { findDaemonAccount } from '../service.ts';
 import { type Entry, invalidConfiguration, parseEntries, positionOf } from './entries.ts';
 
 /**
@@ -61,7 +63,7 @@ async function adviceFor(path: string, cause: unknown): Promise<string> {
   // service would get access to that file.
   const target = isFileSystemError(cause, 'EACCES') ? await findRealPath(path) : undefined;
   if (target?.startsWith('/etc/vault.d/'))
-    return `to let the service read it, run this as root: ${commandToShareWithService(target)}`;
+    return `to let the service read it, run this as root: ${await commandToShareWithService(target)}`;
   return "check that the daemon's user can read it";
 }
 
@@ -75,7 +77,9 @@ export async function findRealPath(path: string): Promise<string | undefined> {
 }
 
 /** Returns the commands after which only the owner of a file and the service can read it. */
-export function commandToShareWithService(path: string): string {
+export async function commandToShareWithService(path: string): Promise<string> {
+  const daemon = await findDaemonAccount();
+  const group = daemon ? toShellWord(await findGroupName(daemon.gid)) : 'vault-snapshotd';
   const file = toShellWord(path);
-  return `chgrp vault-snapshotd ${file} && chmod 0640 ${file}`;
+  return `chgrp ${group} ${file} && chmod 0640 ${file}`;
 }

@@ -321,6 +321,8 @@ describe('a command that root runs', () => {
     });
     const { roleId: role_id, secretId: secret_id } = await appRole(vault);
     const settings = { addr: vault.address, retain: 72, frequency: '1h', role_id, secret_id };
+    // The file must be new, so that it has no ACL from other tests.
+    await system.must('rm', CONFIG);
     await writeFile(
       system.path(CONFIG),
       JSON.stringify({ ...settings, local_storage: { path: '/srv/vault-snapshots' } }),
@@ -349,6 +351,8 @@ describe('a command that root runs', () => {
     await system.must('sh', '-c', `${fix} && systemctl restart ${UNIT}`);
     expect(await system.must(UNIT, 'check')).not.toContain('recoveries will refuse');
     expect((await restore()).stdout).toContain('nothing was changed: this was a dry run');
+    // Ask as the service's user, because an ACL can make the file's mode misleading.
+    await system.must('runuser', '-u', 'vault', '--', 'cat', CONFIG);
   });
 
   it('never takes the state directory away from the running daemon', async () => {

@@ -223,11 +223,14 @@ export function meaningOf(code: string): CodeMeaning {
 }
 
 /**
- * An error that an operator can see. The message begins with the affected thing, such as a path or a URL. The
- * advice tells the operator how to fix it, and defaults to the advice of the code.
+ * An error that an operator can see. Its `message` is "subject: fact", and is only for printing. Code that
+ * needs a part of it uses that part. The advice says how to fix it, and defaults to the advice of the code.
  */
 export class SnapshotError extends Error {
   readonly code: ErrorCode;
+  /** The affected thing, such as a destination, a path or a URL. */
+  readonly subject: string | undefined;
+  readonly fact: string;
   readonly advice: string;
   /** How long the server has asked us to wait with a `Retry-After` header, or 0 if it has not. */
   readonly retryAfterMs: number;
@@ -236,17 +239,21 @@ export class SnapshotError extends Error {
 
   constructor(
     code: ErrorCode,
-    message: string,
+    fact: string,
     options: {
+      readonly subject?: string | undefined;
       readonly cause?: unknown;
       readonly advice?: string | undefined;
       readonly retryAfterMs?: number;
       readonly trace?: StackTrace | undefined;
     } = {},
   ) {
-    super(message, 'cause' in options ? { cause: options.cause } : undefined);
+    const { subject } = options;
+    super(formatMessage(subject, fact), 'cause' in options ? { cause: options.cause } : undefined);
     this.name = 'SnapshotError';
     this.code = code;
+    this.subject = subject;
+    this.fact = fact;
     this.#ownAdvice = options.advice;
     this.advice = options.advice ?? ERROR_CODES[code].advice;
     this.retryAfterMs = options.retryAfterMs ?? 0;
@@ -266,11 +273,17 @@ export class SnapshotError extends Error {
     return ERROR_CODES[this.code].isRetryable ?? false;
   }
 
-  /** Returns a copy of this error with a different message or advice. */
-  reworded(wording: { readonly message?: string; readonly advice?: string }): SnapshotError {
-    const { message = this.message, advice = this.#ownAdvice } = wording;
+  /** Returns a copy of this error with other parts. A `message` replaces both the subject and the fact. */
+  reworded(wording: Wording): SnapshotError {
+    const parts = wording.message === undefined ? this : { subject: undefined, fact: wording.message };
+    const { subject = parts.subject, fact = parts.fact, advice = this.#ownAdvice } = wording;
     const { code, cause, retryAfterMs, trace } = this;
-    return new SnapshotError(code, message, { cause, advice, retryAfterMs, trace });
+    return new SnapshotError(code, fact, { subject, cause, advice, retryAfterMs, trace });
+  }
+
+  /** Returns this error with the subject in front. Another subject becomes part of the fact. */
+  about(subject: string): SnapshotError {
+    return subject === this.subject ? this : this.reworded({ subject, fact: this.message });
   }
 
   /** The status of the HTTP response that caused this error, if there was one. */
@@ -284,6 +297,17 @@ export class SnapshotError extends Error {
     const { code, message, advice, trace } = this;
     return { code, message, advice, ...(trace && { trace }) };
   }
+}
+
+interface Wording {
+  readonly subject?: string;
+  readonly fact?: string;
+  readonly message?: string;
+  readonly advice?: string;
+}
+
+function formatMessage(subject: string | undefined, fact: string): string {
+  return subject === undefined ? fact : `${subject}: ${fact}`;
 }
 
 /** Whether this is an error with one of these codes. */

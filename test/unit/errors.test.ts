@@ -57,3 +57,21 @@ describe('toSnapshotError', () => {
     expect(toSnapshotError(thrown)).toMatchObject({ code, message });
   });
 });
+
+describe('the subject of an error', () => {
+  const error = new SnapshotError('storage_failed', 'disk is broken', { subject: 'nas' });
+
+  it('stands before the fact in the message', () => {
+    expect(error).toMatchObject({ subject: 'nas', fact: 'disk is broken', message: 'nas: disk is broken' });
+  });
+
+  it('stays when the fact or the advice changes', () => {
+    expect(error.reworded({ fact: 'disk is full' }).message).toBe('nas: disk is full');
+    expect(error.reworded({ advice: 'replace it' }).subject).toBe('nas');
+  });
+
+  it('is named only once', () => {
+    expect(error.about('nas').message).toBe('nas: disk is broken');
+    expect(error.about('copy').message).toBe('copy: nas: disk is broken');
+  });
+});

@@ -15,10 +15,14 @@ import { ROOT } from '../../support/repository/root.ts';
 import { type SiteHost, type Sites, startSites } from './sites.ts';
 import { Writer } from './writer.ts';
 
-const PAGE = readFileSync(join(ROOT, 'docs/second-site.md'), 'utf8');
-const [everyNodeHcl = '', nonVoterHcl = ''] = [...PAGE.matchAll(/```hcl\n(.*?)```/gs)].map(([, hcl]) => hcl);
+const [, SECTION = ''] = readFileSync(join(ROOT, 'docs/second-site.md'), 'utf8').split(
+  '## An OpenBao non-voter\n',
+);
+const [everyNodeHcl = '', nonVoterHcl = ''] = [...SECTION.matchAll(/```hcl\n(.*?)```/gs)].map(
+  ([, hcl]) => hcl,
+);
 
-/** The names of the page's blocks, in their order. */
+/** The names of the section's blocks, in their order. */
 const STEP_NAMES = [
   'start the non-voter',
   'list the peers',
@@ -54,7 +58,7 @@ const ELECTION_TIMEOUT_MS = 60_000;
 const IS_ACTIVE = 'bao status | grep "HA Mode *active"';
 
 it('takes over at the second site after a broken link and after a lost site, and keeps the first site fenced', async () => {
-  expect(blocksOf(PAGE)).toHaveLength(STEP_NAMES.length);
+  expect(blocksOf(SECTION)).toHaveLength(STEP_NAMES.length);
   const sites = await startSites({ everyNode: everyNodeHcl, nonVoter: nonVoterHcl });
   const writer = new Writer(sites.voters[0].ip, sites.nonVoter.token, sites.ca);
   await prepare(sites);
@@ -246,7 +250,7 @@ async function expectTroubleWithoutFence(sites: Sites): Promise<void> {
 }
 
 function findStep(name: StepName): Block {
-  return blocksOf(PAGE)[STEP_NAMES.indexOf(name)]!;
+  return blocksOf(SECTION)[STEP_NAMES.indexOf(name)]!;
 }
 
 /** Runs a block of the page. It fills in the network of the first site. */

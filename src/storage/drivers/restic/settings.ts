@@ -32,7 +32,7 @@ export const RESTIC_KEYS = {
   binary: defineKey('text', '`restic`, `rustic`, or the path to one of them.', { default: 'restic' }),
   hot_repository: defineKey(
     'repository',
-    'Only for [rustic](rustic.md): a second repository for the metadata, so that `repository` can be in an archive tier.',
+    'Only for [rustic](restic.md): a second repository for the metadata, so that `repository` can be in an archive tier.',
   ),
   options: defineKey(
     'texts',

@@ -237,6 +237,15 @@ export const ClusterStateSchema = v.object({
    * process. Other commands have no supervisor, and the field is never saved.
    */
   supervisor: v.optional(v.picklist(['systemd', 'kubernetes', 'other'])),
+  /** What fails in the process around this cluster's loop. Like `supervisor`, it is never saved. */
+  process_failures: v.optional(
+    v.object({
+      configuration: v.optional(FailureSchema),
+      secret_store: v.optional(FailureSchema),
+      listen: v.optional(FailureSchema),
+      notify: v.optional(FailureSchema),
+    }),
+  ),
   /** Why this standby cannot use the signing key or the public keys of the setting `encrypt`. */
   key_failure: v.optional(FailureSchema),
   vault: VaultStateSchema,

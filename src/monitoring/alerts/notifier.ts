@@ -19,7 +19,6 @@ import { MINUTE_MS } from '../../base/units.ts';
 import {
   type ClusterState,
   type Failure,
-  type JobState,
   NEVER_RUN,
   type Time,
   toFailure,
@@ -83,8 +82,8 @@ type OpenAlerts = Parsed<typeof OpenAlertsSchema>;
 
 /** A receiver whose last message could not be delivered. */
 interface FailedDelivery {
-  /** The failed delivery, described as a failed job, because the status shows it among the jobs. */
-  readonly job: JobState;
+  readonly failure: Failure;
+  readonly consecutiveFailures: number;
   /** The earliest time for a retry, on the monotonic clock. */
   readonly retryAtMs: number;
 }
@@ -205,7 +204,7 @@ export class Notifier {
     // That is only safe if `states` is known to have all clusters. A run with `--once` might check only one
     // cluster, and an invalid configuration file might hide the name of its cluster.
     const areAllClustersKnown =
-      !isOnce && states.every((state) => wasChecked(state) && !state.jobs.configuration);
+      !isOnce && states.every((state) => wasChecked(state) && !state.process_failures?.configuration);
     const isConfirmed = (alert: Alert) =>
       isOnce ||
       this.#urgentAlerts.has(alert) ||
@@ -243,10 +242,7 @@ export class Notifier {
     await this.#file.save(openAlerts);
   }
 
-  /**
-   * If a message about this cluster could not be delivered, adds that failure to the state as the job
-   * `notify`. The status then shows the failure, which an alert could not report.
-   */
+  /** Adds a failed delivery to the state, so that the status shows what no alert can report. */
   withDeliveryFailure(state: ClusterState): ClusterState {
     const { targets, heartbeats } = this.#receivers;
     const subscribed = (receiver: AlertTarget | Heartbeat) => isSubscribed(receiver, state);
@@ -256,7 +252,7 @@ export class Notifier {
     const receivers = [...selected, ...heartbeats.filter(subscribed)];
     const [failed] = receivers.flatMap((receiver) => this.#failures.get(receiver) ?? []);
     if (failed === undefined) return state;
-    return { ...state, jobs: { ...state.jobs, notify: failed.job } };
+    return { ...state, process_failures: { ...state.process_failures, notify: failed.failure } };
   }
 
   async #sendHeartbeat(heartbeat: Heartbeat, clusters: readonly ClusterAlerts[], now: Date): Promise<void> {
@@ -281,14 +277,15 @@ export class Notifier {
       return true;
     } catch (thrown) {
       const error = toSnapshotError(thrown);
-      const failureCount = (previous?.job.failures ?? 0) + 1;
-      const delayMs = backoffMs(failureCount, CHECK_INTERVAL_MS, MAX_BACKOFF_MS);
+      const consecutiveFailures = (previous?.consecutiveFailures ?? 0) + 1;
+      const delayMs = backoffMs(consecutiveFailures, CHECK_INTERVAL_MS, MAX_BACKOFF_MS);
       const retryAtMs = clock.monotonicMs() + Math.max(delayMs, error.retryAfterMs);
       const namedError = error.reworded({ message: `${name}: ${error.message}` });
       if (previous === undefined)
         log.warn({ event: 'alert_failed', target: name, err: error }, 'cannot deliver an alert');
       this.#failures.set(receiver, {
-        job: failedJob(toFailure(namedError, now, previous?.job.failure), failureCount),
+        failure: toFailure(namedError, now, previous?.failure),
+        consecutiveFailures,
         retryAtMs,
       });
       return false;
@@ -363,10 +360,4 @@ export function logTarget(log: Log): AlertTarget {
       }
     },
   };
-}
-
-/** Presents a failure as a failed job, for work that is not a job, such as loading the configuration. */
-export function failedJob(failure: Failure, failureCount = 1): JobState {
-  const counts = { failures: failureCount, total: failureCount, total_failures: failureCount };
-  return { ...NEVER_RUN, ...counts, started_at: failure.since, failure };
 }

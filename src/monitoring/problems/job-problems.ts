@@ -1,5 +1,4 @@
-// Finds problems in the results of jobs other than taking snapshots. The daemon also records some other work
-// as jobs, such as loading the configuration and delivering alerts.
+// Finds problems in the results of jobs other than taking snapshots, and in the process around them.
 
 import {
   type CanaryStep,
@@ -17,16 +16,12 @@ import { type Problem, toProblem } from './problem.ts';
 const REPORTED_JOBS = [
   { topic: 'retention', prefix: 'cannot delete old snapshots: ', command: 'prune' },
   { topic: 'verification', prefix: 'cannot verify stored snapshots: ', command: 'verify' },
-  { topic: 'notify', prefix: 'cannot deliver alerts: ', command: 'check --send-alert' },
-  // The daemon retries listening within seconds, so the fix needs no command.
-  { topic: 'listen', prefix: 'cannot serve status and metrics: ', command: undefined },
 ] as const;
 
-/** Checks the configuration, the secret stores, and the jobs in `REPORTED_JOBS`. */
-export function* checkJobs(state: ClusterState): Generator<Problem> {
-  const { jobs, destinations } = state;
+export function* checkProcess(state: ClusterState): Generator<Problem> {
+  const { process_failures = {}, destinations } = state;
+  const { configuration: configurationFailure, secret_store, notify, listen } = process_failures;
 
-  const configurationFailure = jobs.configuration?.failure;
   if (configurationFailure) {
     const failure = { ...configurationFailure, advice: addReload(configurationFailure.advice, state) };
     // If the state has destinations, the daemon still runs with an earlier, valid configuration.
@@ -38,11 +33,19 @@ export function* checkJobs(state: ClusterState): Generator<Problem> {
       });
   }
 
-  const storeFailure = jobs.secret_store?.failure;
-  if (storeFailure) yield toProblem('secret_store', withRetrySteps(storeFailure, state));
+  if (secret_store) yield toProblem('secret_store', withRetrySteps(secret_store, state));
+  if (notify)
+    yield toProblem('notify', withRetrySteps(notify, state, 'check --send-alert'), {
+      prefix: 'cannot deliver alerts: ',
+    });
+  // The daemon retries listening within seconds, so the fix needs no command.
+  if (listen)
+    yield toProblem('listen', withRetrySteps(listen, state), { prefix: 'cannot serve status and metrics: ' });
+}
 
+export function* checkJobs(state: ClusterState): Generator<Problem> {
   for (const { topic, prefix, command } of REPORTED_JOBS) {
-    const { failure, errors = {} } = jobs[topic] ?? {};
+    const { failure, errors = {} } = state.jobs[topic] ?? {};
     if (failure) yield toProblem(topic, withRetrySteps(failure, state, command), { prefix });
     for (const [destination, error] of Object.entries(errors)) {
       if (isDamage(error)) yield toProblem('damaged', error, { destination, level: 'failing' });

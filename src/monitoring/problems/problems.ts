@@ -17,7 +17,7 @@ import { lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState } from '../../cluster/state/cluster-state.ts';
 import { checkDestinationContents, checkMassDeletions } from './destination-problems.ts';
 import { limitToCluster } from './fix.ts';
-import { checkCanaryWrites, checkCleanup, checkDrill, checkJobs } from './job-problems.ts';
+import { checkCanaryWrites, checkCleanup, checkDrill, checkJobs, checkProcess } from './job-problems.ts';
 import { checkNode } from './node-problems.ts';
 import { formatRemainder, listNames, type Problem, sentenceOf } from './problem.ts';
 import { visibleDestinations } from './reporter.ts';
@@ -31,6 +31,7 @@ export function findProblems(state: ClusterState, now: Date): readonly Problem[]
     ...checkSnapshots(state, now),
     ...state.destinations.flatMap((destination) => [...checkDestinationContents(destination, state)]),
     ...checkMassDeletions(state),
+    ...checkProcess(state),
     ...checkJobs(state),
     ...checkCanaryWrites(state),
     ...checkCleanup(state),

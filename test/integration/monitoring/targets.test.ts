@@ -207,7 +207,9 @@ describe('webhooks with the same URL and secret', () => {
       const notifier = new Notifier(await createReceivers(settings, log), deps);
       await notifier.notify(states);
       await notifier.notify(states);
-      const undelivered = states.filter((state) => notifier.withDeliveryFailure(state).jobs.notify);
+      const undelivered = states.filter(
+        (state) => notifier.withDeliveryFailure(state).process_failures?.notify,
+      );
       const requests = receiver.received.splice(0).map(summarize).sort();
       return { requests, undelivered: undelivered.map(({ key }) => key) };
     };

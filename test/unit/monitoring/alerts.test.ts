@@ -187,10 +187,10 @@ const LOST_ON_DISK = {
 };
 const INVALID_CONFIGURATION = {
   ...RESTARTED,
-  jobs: { configuration: exampleJob({ failure: ACCESS_DENIED }) },
+  process_failures: { configuration: ACCESS_DENIED },
 };
 const NEVER_CHECKED = new Date(0).toISOString();
-const NOTIFY_FAILS = { ...HEALTHY, jobs: { notify: exampleJob({ failure: ACCESS_DENIED }) } };
+const NOTIFY_FAILS = { ...HEALTHY, process_failures: { notify: ACCESS_DENIED } };
 
 it.each<[name: string, steps: readonly ClusterState[], expected: readonly string[]]>([
   ['sends nothing while everything is fine', [HEALTHY, HEALTHY, HEALTHY], []],

@@ -453,19 +453,19 @@ describe('the list of problems', () => {
     ['no clock skew of a minute', { vault: { ...VAULT, skew_ms: MINUTE_MS } }, []],
     [
       'a cluster without snapshots because its configuration is invalid',
-      { role: 'unknown', destinations: [], jobs: { configuration: exampleJob({ failure: ACCESS_DENIED }) } },
+      { role: 'unknown', destinations: [], process_failures: { configuration: ACCESS_DENIED } },
       [`failing configuration: no snapshots because of an invalid configuration: ${ACCESS_DENIED.message}`],
     ],
     [
       'an invalid new configuration',
-      { jobs: { configuration: exampleJob({ failure: ACCESS_DENIED }) } },
+      { process_failures: { configuration: ACCESS_DENIED } },
       [`attention configuration: ${ACCESS_DENIED.message}`],
     ],
     [
       'alerts that cannot be delivered, even on a standby',
       {
         role: 'standby',
-        jobs: { notify: exampleJob({ failure: failure('notify_failed', 'webhook: a.example: no answer') }) },
+        process_failures: { notify: failure('notify_failed', 'webhook: a.example: no answer') },
       },
       ['attention notify: cannot deliver alerts: webhook: a.example: no answer'],
     ],

@@ -16,6 +16,7 @@ import { type ClusterSource, envFileOf } from './clusters.ts';
 import type { DestinationSettings } from './configuration.ts';
 import { type Diagnostics, warnIgnored } from './diagnostics.ts';
 import { FORMATS } from './keys/formats.ts';
+import type { DestinationKind } from './keys/key-definition.ts';
 import { readConfigurationFile } from './parse/configuration-files.ts';
 import type { Entry } from './parse/entries.ts';
 import { SECRET_STORES } from './stores/secret-stores.ts';
@@ -52,36 +53,26 @@ export async function readEnvironmentFiles(
 }
 
 /**
- * The cloud SDKs read these `variables` from the environment of the process, so setting them in an
- * environment file such as `snapshot.env` has no effect by itself. A destination of this `kind` does not need
- * them if it has the key `credentialsKey`.
- */
-const CLOUDS = [
-  { kind: 'aws', variables: /^AWS_(ACCESS|SECRET|SESSION|PROFILE)/, credentialsKey: 'access_key_id' },
-  { kind: 'gcp', variables: /^GOOGLE_APPLICATION/, credentialsKey: 'credentials_file' },
-  { kind: 'azure', variables: /^AZURE_(CLIENT|TENANT)/, credentialsKey: 'account_key' },
-] as const;
-
-/**
  * Warns about cloud credentials in an environment file that have no effect, because no key refers to them.
  * `check` only fails if a destination of that cloud has no credentials of its own.
  */
 export function reportUnusedVariables(
   byFile: ReadonlyMap<string, Environment>,
   isUsed: (name: string) => boolean,
+  kinds: readonly DestinationKind[],
   destinations: readonly DestinationSettings[],
   diagnostics: Diagnostics,
 ): void {
   for (const [path, variables] of byFile) {
     for (const [name, value] of Object.entries(variables)) {
-      const cloud = CLOUDS.find((candidate) => candidate.variables.test(name));
+      const cloud = kinds.find((kind) => kind.cloud?.variables.test(name))?.cloud;
       const isSameInProcess = diagnostics.env[name] === value;
       if (!cloud || isUsed(name) || isSameInProcess) continue;
 
       const message = `${path}: ${name}: has no effect here unless the configuration refers to it`;
       const fix = `remove it, or refer to it in a destination with {"env": "${name}"}`;
       const mightBeNeeded = destinations.some(
-        ({ kind, settings }) => kind.kind === cloud.kind && !settings[cloud.credentialsKey],
+        ({ kind, settings }) => kind.cloud === cloud && !settings[cloud.credentialsKey],
       );
       if (mightBeNeeded) warnIgnored(diagnostics, message, fix);
       else diagnostics.warnings.push({ message, fix });

@@ -24,6 +24,7 @@ import type { GrowingFile } from '../snapshot/receive.ts';
 import type {
   Checksum,
   Driver,
+  DriverDefinition,
   DriverDeps,
   Limitation,
   ListedObject,
@@ -46,7 +47,7 @@ const MAX_OBJECTS = 10_000_000;
  */
 export class Storage {
   readonly name: string;
-  readonly kind: string;
+  readonly definition: DriverDefinition;
   /**
    * How far this host's clock is ahead of the destination's. It is undefined until the destination has sent
    * its time.
@@ -66,9 +67,9 @@ export class Storage {
    * `open` creates the driver on first use. If it fails, for example because of a missing CA file, the next
    * use calls it again.
    */
-  constructor(name: string, kind: string, deps: DriverDeps, open: () => Promise<Driver>) {
+  constructor(name: string, definition: DriverDefinition, deps: DriverDeps, open: () => Promise<Driver>) {
     this.name = name;
-    this.kind = kind;
+    this.definition = definition;
     this.#deps = deps;
     this.#openDriver = lazily(async () => {
       this.#driver = await open();
@@ -85,6 +86,12 @@ export class Storage {
   /** Returns the path or URL of an object, for messages. */
   locate(key: ObjectKey): string {
     return this.#driver?.locate(key) ?? `${this.name}: ${key}`;
+  }
+
+  /** Names the permission to read objects, for messages. */
+  get readPermission(): string {
+    const name = this.definition.advice?.readPermission;
+    return name ? `the permission ${name}` : 'permission to read files';
   }
 
   /** Whether the service can copy an object by itself. This is false until the destination has been used. */

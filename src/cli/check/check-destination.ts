@@ -12,8 +12,8 @@ import { otherClusterError } from '../../cluster/wrong-cluster.ts';
 import { keepsEverything } from '../../configuration/keys/retention.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { clusterIdOf } from '../../snapshot/stored-snapshot.ts';
-import type { DriverDefinition, Limitation } from '../../storage/contract.ts';
-import { readPermissionOf, suggestWriteOnly } from '../../storage/errors.ts';
+import type { Limitation } from '../../storage/contract.ts';
+import { suggestWriteOnly } from '../../storage/errors.ts';
 import { type ProbeResult, probe } from '../../storage/probe/probe.ts';
 import { messageWithoutLocation, probeName } from '../../storage/probe/probe-files.ts';
 import type { ProofLine } from '../../storage/probe/proof-line.ts';
@@ -30,7 +30,6 @@ const DESTINATION_TIMEOUT_MS = 45_000;
 export async function checkDestination(
   cluster: Cluster,
   destination: Destination,
-  driver: DriverDefinition,
   stop: AbortSignal,
 ): Promise<readonly CheckResult[]> {
   const { name } = destination.storage;
@@ -38,7 +37,7 @@ export async function checkDestination(
   const timeoutError = () => new SnapshotError('storage_unavailable', message);
   try {
     return await withTimeout(stop, DESTINATION_TIMEOUT_MS, timeoutError, (signal) =>
-      collectProofs(cluster, destination, driver, signal),
+      collectProofs(cluster, destination, signal),
     );
   } catch (thrown) {
     const error = toExpectedError(thrown, stop);
@@ -49,19 +48,19 @@ export async function checkDestination(
 async function collectProofs(
   cluster: Cluster,
   destination: Destination,
-  driver: DriverDefinition,
   signal: AbortSignal,
 ): Promise<readonly CheckResult[]> {
   const { name } = destination.storage;
-  const options = { name: probeName(), triesOverwrite: driver.hasConditionalWrites ?? false };
+  const { hasConditionalWrites = false } = destination.storage.definition;
+  const options = { name: probeName(), triesOverwrite: hasConditionalWrites };
   const access = await probe(destination, options, signal);
   if (!destination.isWriteOnly) requirePermissions(destination, access);
   if (!access.listError) await checkContents(cluster, destination, signal);
   const limitations = await destination.storage.findLimitations(destination.prefix, signal);
 
   const proofs: readonly ProofLine[] = [
-    ...describeAccess(destination, access, driver),
-    driver.hasConditionalWrites ? describeOverwrite(access) : describeLimitation(OVERWRITABLE),
+    ...describeAccess(destination, access),
+    hasConditionalWrites ? describeOverwrite(access) : describeLimitation(OVERWRITABLE),
     ...limitations.map(describeLimitation),
     ...(await proveSafeguards(destination, access, signal)),
   ];
@@ -106,11 +105,7 @@ async function refuseOtherCluster(
   throw otherClusterError(destination, facts.cluster_id, storedClusterId);
 }
 
-function describeAccess(
-  destination: Destination,
-  access: ProbeResult,
-  { kind }: DriverDefinition,
-): readonly ProofLine[] {
+function describeAccess(destination: Destination, access: ProbeResult): readonly ProofLine[] {
   const { location, listError, deleteError, isUnreadable, isLocked, isCold, isKept, isReused } = access;
   const written = isReused ? 'reused' : 'wrote';
   if (access.isWriteOnly) {
@@ -132,7 +127,7 @@ function describeAccess(
   }
   if (isCold) proofs.push({ subject: 'read', result: 'skipped', detail: 'did not read (archive tier)' });
   if (isUnreadable) {
-    const detail = `cannot read without ${readPermissionOf(kind)}: snapshots there are not verified, and the daemon alerts about that`;
+    const detail = `cannot read without ${destination.storage.readPermission}: snapshots there are not verified, and the daemon alerts about that`;
     proofs.push({ subject: 'read', result: 'note', detail });
   }
   if (deleteError) {

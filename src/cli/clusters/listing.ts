@@ -95,7 +95,7 @@ async function findStandbyNote(
   { storage }: Destination,
   signal: AbortSignal,
 ): Promise<Note | undefined> {
-  if (!vault || storage.kind !== 'local') return undefined;
+  if (!vault || !storage.definition.isLocal) return undefined;
   const leadership = await bestEffort((timeoutSignal) => vault.leadership(timeoutSignal), signal);
   if (leadership instanceof SnapshotError || leadership.role !== 'standby') return undefined;
   return {

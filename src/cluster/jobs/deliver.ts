@@ -57,7 +57,7 @@ export async function deliver(
   const { signal, cluster } = run;
   const { clock } = cluster;
   const { storage } = destination;
-  const { name, kind } = storage;
+  const { name, definition } = storage;
   const log = cluster.log.child({ destination: name });
   const key = newSnapshotKey(destination, snapshot.name);
   const retries = uploadRetries(run, name, log);
@@ -74,7 +74,7 @@ export async function deliver(
       manifest: summarizeManifest(manifest),
     });
     const delivery = { event: 'snapshot_delivered', key, size };
-    log.info(delivery, `Successfully created ${kind} snapshot to ${location}`);
+    log.info(delivery, `Successfully created ${definition.kind} snapshot to ${location}`);
     if (readError) {
       const fields = { event: 'snapshot_not_compared', key, err: readError };
       const level = destination.isWriteOnly || readError.code === 'object_cold' ? 'info' : 'warn';
@@ -252,7 +252,7 @@ export function failDelivery(
   error: SnapshotError,
   key?: ObjectKey,
 ): void {
-  const { name, kind } = storage;
+  const { name, definition } = storage;
   run.report(name, error);
   const destination = run.destinations.find((state) => state.name === name);
   const location = key === undefined ? destination?.location : storage.locate(key);
@@ -260,7 +260,7 @@ export function failDelivery(
   // the wording of Lucretius's snapshot agent, which this program replaces.
   const cause = causeOf(error, name, key);
   const fields = { event: 'destination_failed', destination: name, err: error.reworded({ message: cause }) };
-  run.cluster.log.error(fields, `Failed to generate ${kind} snapshot to ${location}: ${cause}`);
+  run.cluster.log.error(fields, `Failed to generate ${definition.kind} snapshot to ${location}: ${cause}`);
 }
 
 /** Returns the message of an error without the destination and the key at its beginning. */

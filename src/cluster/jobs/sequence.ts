@@ -55,5 +55,5 @@ export async function raiseSequenceNumbers(
  * snapshot, so the numbers on this disk would never repeat.
  */
 function countedLocations({ location, storage }: Destination, node: string): readonly string[] {
-  return storage.kind === 'local' ? [location, `${location} on ${node}`] : [location];
+  return storage.definition.isLocal ? [location, `${location} on ${node}`] : [location];
 }

@@ -197,7 +197,7 @@ async function refreshDestination(
   signal: AbortSignal,
 ): Promise<DestinationState> {
   const { storage, prefix } = destination;
-  const { name, kind } = storage;
+  const { name, definition } = storage;
   const existing = state.destinations.find((candidate) => candidate.name === name);
   const now = cluster.clock.now();
   if (existing && isListingFresh(existing, state, now)) return existing;
@@ -213,10 +213,10 @@ async function refreshDestination(
       missing: [],
     }),
     name,
-    kind,
+    kind: definition.kind,
     // A storage can only locate files, so locate a made-up file and remove its name again.
     location: storage.locate(joinKey(prefix, 'any')).replace(/[/#: ]*any$/, ''),
-    is_own: (kind === 'local' || destination.isWriteOnly === true) && state.role !== 'watcher',
+    is_own: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
   };
   if (listing === undefined) return previous;
   if (listing === 'write-only') return withoutListing(previous);

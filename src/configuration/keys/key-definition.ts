@@ -136,6 +136,15 @@ export interface DestinationKind<Keys extends KeyDefinitions = KeyDefinitions> {
    */
   readonly keys: Keys;
   readonly agentKeys?: AgentKeys;
+  /** Only a destination in a cloud has this. Without credentials of its own, it uses this host's identity. */
+  readonly cloud?: {
+    /** The key that gives the destination its own credentials. */
+    readonly credentialsKey: string;
+    /** The SDK only reads these variables from the environment of the process, not from `snapshot.env`. */
+    readonly variables: RegExp;
+    /** Whether these settings name another provider's service with the same API. */
+    isOtherProvider?(settings: Values<Keys>): boolean;
+  };
   /**
    * Returns the values that together identify where the snapshots are stored. Two destinations with the same
    * location would delete each other's snapshots.

@@ -6,6 +6,7 @@ import type { Acceptable } from '../../catalog/accept.ts';
 import type { ClusterState, DestinationState } from '../../cluster/state/cluster-state.ts';
 import { takenAt } from '../../snapshot/name.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import { findDriver } from '../../storage/drivers/drivers.ts';
 import { addReload } from './fix.ts';
 
 /** Returns the fix for these missing snapshots. */
@@ -85,9 +86,9 @@ function adviseVersions(
   { name, kind, includes_deleted }: DestinationState,
   state: ClusterState,
 ): string | undefined {
-  if (kind === 'azure')
-    return 'so look for deleted blobs and older versions, and undelete them (docs/providers.md#azure)';
-  if (kind !== 'aws' && kind !== 'gcp') return undefined;
+  const driver = findDriver(kind);
+  if (driver?.advice?.undelete) return `so ${driver.advice.undelete}`;
+  if (!driver?.hasVersions) return undefined;
   if (includes_deleted)
     return 'and this listing already includes older versions, so check whether your provider can undelete objects (docs/providers.md)';
   const destinationFlag = state.destinations.length > 1 ? ` --destination ${toShellWord(name)}` : '';
@@ -103,8 +104,9 @@ function adviseVersions(
  */
 export function addOtherCauses(repair: string, destination: DestinationState, state: ClusterState): string {
   const { kind, location } = destination;
-  const first =
-    kind === 'local' ? `if the disk of ${location} is not mounted, mount it. Otherwise, ${repair}` : repair;
+  const first = findDriver(kind)?.isLocal
+    ? `if the disk of ${location} is not mounted, mount it. Otherwise, ${repair}`
+    : repair;
   const accept = `If they were deleted on purpose, run ${acceptCommand('missing', [destination], state)}`;
   const declare =
     'If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does';

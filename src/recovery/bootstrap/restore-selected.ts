@@ -105,7 +105,7 @@ function makeChoiceRules(
   // snapshot can be hidden elsewhere: every destination must be reachable, and none may be a node's own disk.
   const seesAllSnapshots = recovery.destinations.every(
     ({ storage }) =>
-      storage.kind !== 'local' &&
+      !storage.definition.isLocal &&
       candidateList?.listed.some(({ destinationName: at }) => at === storage.name),
   );
   const canAskOperator = recovery.confirm !== undefined;

@@ -53,7 +53,7 @@ export async function findGap(
   since: Date,
   { snapshot, before }: ChoiceRules,
 ): Promise<SnapshotError | undefined> {
-  const hasLocalDestination = recovery.destinations.some(({ storage }) => storage.kind === 'local');
+  const hasLocalDestination = recovery.destinations.some(({ storage }) => storage.definition.isLocal);
   if (snapshot !== undefined || !hasLocalDestination) return undefined;
 
   const history = (await listHistory(recovery)).filter(({ takenAt }) => takenAt >= since);
@@ -101,7 +101,7 @@ function findSharedDestinations(
     const nodes = new Set(
       listed.filter((copy) => copy.destinationName === storage.name).map(({ manifest }) => manifest?.node),
     );
-    if (storage.kind !== 'local' || nodes.size > 1) shared.add(storage.name);
+    if (!storage.definition.isLocal || nodes.size > 1) shared.add(storage.name);
   }
   return shared;
 }

@@ -35,6 +35,11 @@ export const DRIVERS_BY_NAME: ReadonlyMap<string, DriverDefinition> = new Map(
   DRIVERS.map((driver) => [driver.name ?? driver.kind, driver]),
 );
 
+/** Returns undefined for a kind from the state of another version. */
+export function findDriver(kind: string | undefined): DriverDefinition | undefined {
+  return DRIVERS.find((driver) => driver.kind === kind);
+}
+
 /**
  * Returns the `Storage` of a destination, and says where its snapshots are. Nothing connects until the
  * storage is used. `settings` has the values of the driver's configuration keys.
@@ -47,7 +52,7 @@ export function openDestination(
 ) {
   const onTime = (time: Date) => storage.compareClock(time);
   const open = () => definition.open(settings, { ...deps, onTime });
-  const storage = new Storage(name, definition.kind, deps, open);
+  const storage = new Storage(name, definition, deps, open);
   return {
     storage,
     prefix: definition.prefix?.(settings) ?? keyPrefix(''),

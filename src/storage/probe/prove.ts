@@ -12,7 +12,6 @@ import { ONE_ATTEMPT } from '../../base/async/retry.ts';
 import { baseName, joinKey, type ObjectKey } from '../../base/object-key.ts';
 import { ignoreCodes, ignoreFailure, type SnapshotError, toExpectedError } from '../../errors.ts';
 import type { ListedObject } from '../contract.ts';
-import { readPermissionOf } from '../errors.ts';
 import {
   EXPIRED_LOCK_ADVICE,
   type Finding,
@@ -205,7 +204,7 @@ async function proveByUploadOnly(context: ProofContext): Promise<ProofLine[]> {
   // another version with a hold.
   if (!access.isWriteOnly && !safeguards.some(({ type }) => type === 'hold'))
     await ignoreFailure(removeProbe(storage, key, signal), signal);
-  const reason = `the service accepted it, but verifying it requires ${readPermissionOf(storage.kind)}`;
+  const reason = `the service accepted it, but verifying it requires ${storage.readPermission}`;
   return safeguards.map(({ setting }) => unproved(setting, reason));
 }
 

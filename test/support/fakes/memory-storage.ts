@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import type { ObjectKey } from '../../../src/base/object-key.ts';
 import { abortReason, SnapshotError } from '../../../src/errors.ts';
 import type { Driver, PutOptions, StoredObject } from '../../../src/storage/contract.ts';
+import { findDriver } from '../../../src/storage/drivers/drivers.ts';
 import { Storage } from '../../../src/storage/storage.ts';
 
 /**
@@ -86,7 +87,7 @@ export class MemoryStorage extends Storage {
       stateDirectory: async () => '/',
     };
     const driver = Promise.withResolvers<Driver>();
-    super(name, kind, deps, () => driver.promise);
+    super(name, findDriver(kind)!, deps, () => driver.promise);
     this.#settings = deps;
     this.objects = options.objects ?? new Map();
     const { wrap = (unwrapped) => unwrapped } = options;

@@ -4,7 +4,7 @@ import type { KeyPrefix } from '../../../src/base/object-key.ts';
 import { formatOf, readWithFormat as readFormat } from '../../../src/configuration/keys/formats.ts';
 import type { KeyDefinition } from '../../../src/configuration/keys/key-definition.ts';
 import type { Driver, DriverDeps } from '../../../src/storage/contract.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
+import { DRIVERS, findDriver } from '../../../src/storage/drivers/drivers.ts';
 import { Storage } from '../../../src/storage/storage.ts';
 import { openSecret } from '../configuration/open-secret.ts';
 import { FakeHost } from '../fakes/fake-host.ts';
@@ -37,11 +37,13 @@ export function openStorage(
   wrap = (driver: Driver): Driver => driver,
 ): Storage {
   const deps = depsOf(destination);
-  return new Storage('store', destination.kind, deps, async () => wrap(await openDriver(destination)));
+  return new Storage('store', findDriver(destination.kind)!, deps, async () =>
+    wrap(await openDriver(destination)),
+  );
 }
 
 export async function openDriver(destination: DestinationOptions): Promise<Driver> {
-  const kind = DRIVERS.find((definition) => definition.kind === destination.kind)!;
+  const kind = findDriver(destination.kind)!;
   const values = Object.entries(kind.keys).map(([key, keyDefinition]) => [
     key,
     readValue(keyDefinition as KeyDefinition, destination.block[key]),
@@ -106,7 +108,7 @@ export function destinationsAt(host: string): readonly DestinationOptions[] {
  */
 export function blocksAt(host: string) {
   const destinations = destinationsAt(host).filter(({ kind }) => kind !== 'restic');
-  const nameOf = (kind: string) => DRIVERS.find((definition) => definition.kind === kind)!.block;
+  const nameOf = (kind: string) => findDriver(kind)!.block;
   return {
     kinds: destinations.map(({ kind }) => kind),
     blocks: Object.fromEntries(destinations.map(({ kind, block }) => [nameOf(kind), block])),

@@ -34,6 +34,12 @@ export const azure: DriverDefinition<typeof AZURE_KEYS> = {
   location: (settings) => [identifyAccount(settings), settings.container_name, settings.prefix],
   prefix: ({ prefix }) => prefix,
   findConflicts: findAzureConflicts,
+  cloud: { credentialsKey: 'account_key', variables: /^AZURE_(CLIENT|TENANT)/ },
+  advice: {
+    readPermission:
+      'Microsoft.Storage/storageAccounts/blobServices/containers/blobs/read ("r" in a shared access signature)',
+    undelete: 'look for deleted blobs and older versions, and undelete them (docs/providers.md#azure)',
+  },
   open: openAzure,
 };
 

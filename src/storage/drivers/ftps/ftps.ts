@@ -41,6 +41,10 @@ export const ftps: DriverDefinition<typeof keys> = {
     user,
     path,
   ],
+  advice: {
+    clockSkew:
+      'make the FTPS server report times in UTC ("use_localtime=NO" in vsftpd), and synchronize the clocks with NTP',
+  },
   async open({ host, tls, user, password, path }, { caCert, idleMs, processes }) {
     const { default: library } = await import('basic-ftp');
     const options = { ...parseHostPort(host, DEFAULT_PORTS[tls]), tls, user, password, caCert, idleMs };

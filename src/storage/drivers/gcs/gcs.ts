@@ -28,6 +28,8 @@ export const gcs: DriverDefinition<typeof GCS_KEYS> = {
   hasConditionalWrites: true,
   location: ({ endpoint, bucket, prefix }) => [new URL(endpoint).origin, bucket, prefix],
   prefix: ({ prefix }) => prefix,
+  cloud: { credentialsKey: 'credentials_file', variables: /^GOOGLE_APPLICATION/ },
+  advice: { readPermission: 'storage.objects.get' },
   open: openGcs,
 };
 

@@ -27,6 +27,8 @@ export const local: DriverDefinition<typeof keys> = {
   kind: 'local',
   block: 'local_storage',
   keys,
+  isLocal: true,
+  usesHostClock: true,
   hasConditionalWrites: true,
   // The key `volume` is ignored. It comes from old Helm charts of a fork of the Lucretius agent, which this
   // daemon replaces.

@@ -34,6 +34,7 @@ export const restic: DriverDefinition<typeof RESTIC_KEYS> = {
   kind: 'restic',
   block: 'restic_storage',
   keys: RESTIC_KEYS,
+  usesHostClock: true,
   location: ({ repository, host }) => [repository, host],
   prefix: ({ host }) => keyPrefix(host),
   open: openRestic,

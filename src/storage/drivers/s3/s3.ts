@@ -43,6 +43,12 @@ export const s3: DriverDefinition<typeof S3_KEYS> = {
   ],
   prefix: ({ s3_key_prefix }) => s3_key_prefix,
   staticName: ({ s3_static_snapshot_name }) => s3_static_snapshot_name,
+  cloud: {
+    credentialsKey: 'access_key_id',
+    variables: /^AWS_(ACCESS|SECRET|SESSION|PROFILE)/,
+    isOtherProvider: ({ s3_endpoint }) => s3_endpoint !== undefined && !s3_endpoint.includes('amazonaws'),
+  },
+  advice: { readPermission: 's3:GetObject' },
   open: openS3,
 };
 

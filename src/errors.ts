@@ -2,6 +2,9 @@
 // one of those in the table below. The code decides the exit code, whether a retry can help, and the default
 // advice. Callers branch on the code, never on the message.
 //
+// An error is made of parts: a subject, a path, a fact and advice. They only become sentences in
+// `formatMessage` and `formatAdvice`. To say something differently, use the parts, and never edit a sentence.
+//
 // The comments call a `SnapshotError` an "expected" error. Anything else that is thrown is a bug, which
 // `toSnapshotError` reports with the code `internal` and a stack trace.
 
@@ -11,7 +14,7 @@ import { getSystemErrorMessage } from 'node:util';
 interface CodeMeaning {
   readonly exitCode: number;
   readonly isRetryable?: true;
-  readonly advice: string;
+  readonly advice: Advice;
 }
 
 /**
@@ -38,7 +41,7 @@ const MEANINGS = {
 
   config_invalid: {
     exitCode: 78,
-    advice: 'correct the configuration, then run "vault-snapshotd check --offline"',
+    advice: advise`correct the configuration, then run ${cli('check --offline')}`,
   },
   secret_unavailable: {
     exitCode: 78,
@@ -111,7 +114,7 @@ const MEANINGS = {
   },
   storage_no_space: {
     exitCode: 73,
-    advice: 'free up space at the destination, or lower its own "retain" and run "vault-snapshotd prune"',
+    advice: advise`free up space at the destination, or lower its own "retain" and run ${cli('prune')}`,
   },
   storage_failed: {
     exitCode: 74,
@@ -129,7 +132,7 @@ const MEANINGS = {
   },
   storage_misconfigured: {
     exitCode: 78,
-    advice: 'correct the settings of this destination, then run "vault-snapshotd check"',
+    advice: advise`correct the settings of this destination, then run ${cli('check')}`,
   },
   storage_unprotected: {
     exitCode: 78,
@@ -148,11 +151,11 @@ const MEANINGS = {
 
   not_found: {
     exitCode: 1,
-    advice: 'run "vault-snapshotd list" to see which snapshots exist',
+    advice: advise`run ${cli('list')} to see which snapshots exist`,
   },
   snapshot_missing: {
     exitCode: 3,
-    advice: 'find out what is deleting snapshots there, then run "vault-snapshotd copy" to copy them back',
+    advice: advise`find out what is deleting snapshots there, then run ${cli('copy')} to copy them back`,
   },
   stale: {
     exitCode: 4,
@@ -160,7 +163,7 @@ const MEANINGS = {
   },
   suspicious: {
     exitCode: 65,
-    advice: 'keep older snapshots until you know the cause. Run "vault-snapshotd status" to see the fix',
+    advice: advise`keep older snapshots until you know the cause. Run ${cli('status')} to see the fix`,
   },
   unsigned: {
     exitCode: 5,
@@ -223,41 +226,101 @@ export function meaningOf(code: string): CodeMeaning {
 }
 
 /**
- * An error that an operator can see. Its `message` is "subject: fact", and is only for printing. Code that
- * needs a part of it uses that part. The advice says how to fix it, and defaults to the advice of the code.
+ * How to fix something. Our own commands are kept apart from the words around them, because an alert adds
+ * `--cluster` to each. Write it as: advise`unseal Vault, then run ${cli('snapshot')}`.
  */
+export type Advice = string | readonly (string | { readonly command: string })[];
+
+/** A command of this program, such as `cli('verify --all')`. */
+export function cli(command: string): Advice {
+  return [{ command }];
+}
+
+export function advise(words: TemplateStringsArray, ...values: readonly (Advice | number)[]): Advice {
+  const pieces = words.flatMap((word, index) => {
+    const value = values[index] ?? '';
+    return [word, ...(typeof value === 'object' ? value : [String(value)])];
+  });
+  const isPlain = pieces.every((piece) => typeof piece === 'string');
+  return isPlain ? pieces.join('') : pieces.filter((piece) => piece !== '');
+}
+
+/** `cluster` must be quoted for the shell. */
+export function formatAdvice(advice: Advice, cluster?: string): string {
+  if (typeof advice === 'string') return advice;
+  const flag = cluster === undefined ? '' : ` --cluster ${cluster}`;
+  return advice
+    .map((piece) => (typeof piece === 'string' ? piece : `"vault-snapshotd ${piece.command}${flag}"`))
+    .join('');
+}
+
+export interface MessageParts {
+  /** The affected thing, such as a destination, a file or `vault`. */
+  readonly subject?: string | undefined;
+  /** Where in the subject, such as the key of an object or the path of a request. */
+  readonly path?: string | undefined;
+  readonly fact: string;
+}
+
+/** Returns "subject: path: fact", without the subject or the path if the reader already `knows` it. */
+export function formatMessage(
+  { subject, path, fact }: MessageParts,
+  ...knows: readonly (string | undefined)[]
+): string {
+  return [...[subject, path].filter((part) => part && !knows.includes(part)), fact].join(': ');
+}
+
+export interface ErrorParts extends MessageParts {
+  readonly advice: Advice;
+}
+
+/** An error that an operator can see. Its `message` and `advice` are only for printing: see `parts`. */
 export class SnapshotError extends Error {
   readonly code: ErrorCode;
-  /** The affected thing, such as a destination, a path or a URL. */
   readonly subject: string | undefined;
+  readonly path: string | undefined;
   readonly fact: string;
   readonly advice: string;
   /** How long the server has asked us to wait with a `Retry-After` header, or 0 if it has not. */
   readonly retryAfterMs: number;
   readonly trace?: StackTrace;
-  readonly #ownAdvice: string | undefined;
+  readonly #ownAdvice: Advice | undefined;
 
   constructor(
     code: ErrorCode,
     fact: string,
     options: {
       readonly subject?: string | undefined;
+      readonly path?: string | undefined;
       readonly cause?: unknown;
-      readonly advice?: string | undefined;
+      readonly advice?: Advice | undefined;
       readonly retryAfterMs?: number;
       readonly trace?: StackTrace | undefined;
     } = {},
   ) {
-    const { subject } = options;
-    super(formatMessage(subject, fact), 'cause' in options ? { cause: options.cause } : undefined);
+    const { subject, path } = options;
+    super(formatMessage({ subject, path, fact }), 'cause' in options ? { cause: options.cause } : undefined);
     this.name = 'SnapshotError';
     this.code = code;
     this.subject = subject;
+    this.path = path;
     this.fact = fact;
     this.#ownAdvice = options.advice;
-    this.advice = options.advice ?? ERROR_CODES[code].advice;
+    this.advice = formatAdvice(this.parts.advice);
     this.retryAfterMs = options.retryAfterMs ?? 0;
     if (options.trace) this.trace = options.trace;
+  }
+
+  /** Returns the error that another process has sent or saved. */
+  static from(fault: Fault): SnapshotError {
+    const { fact, ...parts } = partsOf(fault);
+    return new SnapshotError(fault.code, fact, { ...parts, trace: fault.trace });
+  }
+
+  get parts(): ErrorParts {
+    const { subject, path, fact } = this;
+    const advice = this.#ownAdvice ?? ERROR_CODES[this.code].advice;
+    return { ...(subject && { subject }), ...(path && { path }), fact, advice };
   }
 
   /** Whether this error was created without advice, so that it has the default advice of its code. */
@@ -273,17 +336,18 @@ export class SnapshotError extends Error {
     return ERROR_CODES[this.code].isRetryable ?? false;
   }
 
-  /** Returns a copy of this error with other parts. A `message` replaces both the subject and the fact. */
-  reworded(wording: Wording): SnapshotError {
-    const parts = wording.message === undefined ? this : { subject: undefined, fact: wording.message };
-    const { subject = parts.subject, fact = parts.fact, advice = this.#ownAdvice } = wording;
+  /** Returns a copy of this error with other parts. A `message` replaces the subject, path and fact. */
+  reworded({ message, ...wording }: Partial<ErrorParts> & { readonly message?: string }): SnapshotError {
+    const parts: MessageParts = message === undefined ? this : { fact: message };
+    const { subject = parts.subject, path = parts.path, fact = parts.fact } = wording;
+    const { advice = this.#ownAdvice } = wording;
     const { code, cause, retryAfterMs, trace } = this;
-    return new SnapshotError(code, fact, { subject, cause, advice, retryAfterMs, trace });
+    return new SnapshotError(code, fact, { subject, path, cause, advice, retryAfterMs, trace });
   }
 
-  /** Returns this error with the subject in front. Another subject becomes part of the fact. */
-  about(subject: string): SnapshotError {
-    return subject === this.subject ? this : this.reworded({ subject, fact: this.message });
+  /** Returns this error with the subject and path in front. Another subject becomes part of the fact. */
+  about(subject: string, path?: string): SnapshotError {
+    return subject === this.subject ? this : this.reworded({ subject, path, message: this.message });
   }
 
   /** The status of the HTTP response that caused this error, if there was one. */
@@ -292,22 +356,9 @@ export class SnapshotError extends Error {
     return typeof status === 'number' ? status : undefined;
   }
 
-  /** Returns the error as plain data. By default, `JSON.stringify` would leave out the message. */
   toJSON(): Fault {
-    const { code, message, advice, trace } = this;
-    return { code, message, advice, ...(trace && { trace }) };
+    return toFault(this);
   }
-}
-
-interface Wording {
-  readonly subject?: string;
-  readonly fact?: string;
-  readonly message?: string;
-  readonly advice?: string;
-}
-
-function formatMessage(subject: string | undefined, fact: string): string {
-  return subject === undefined ? fact : `${subject}: ${fact}`;
 }
 
 /** Whether this is an error with one of these codes. */
@@ -345,8 +396,21 @@ export interface Fault {
   readonly code: ErrorCode;
   readonly message: string;
   readonly advice: string;
+  /** Missing if `message` and `advice` say it all, and in what version 2.0 has saved. Use `partsOf`. */
+  readonly parts?: ErrorParts | undefined;
   /** The stack trace of a bug. Only errors with the code `internal` have one. */
   readonly trace?: StackTrace | undefined;
+}
+
+export function toFault({ code, message, advice, parts, trace }: Fault): Fault {
+  const hasParts = parts !== undefined && (parts.fact !== message || parts.advice !== advice);
+  return { code, message, advice, ...(hasParts && { parts }), ...(trace && { trace }) };
+}
+
+export function partsOf({ code, message, advice, parts }: Fault): ErrorParts {
+  if (parts) return parts;
+  const usual = meaningOf(code).advice;
+  return { fact: message, advice: advice === formatAdvice(usual) ? usual : advice };
 }
 
 /**

@@ -38,6 +38,14 @@ export const FaultSchema = v.object({
   code: ErrorCodeSchema,
   message: v.string(),
   advice: v.string(),
+  parts: v.optional(
+    v.object({
+      subject: v.optional(v.string()),
+      path: v.optional(v.string()),
+      fact: v.string(),
+      advice: v.union([v.string(), v.array(v.union([v.string(), v.object({ command: v.string() })]))]),
+    }),
+  ),
   trace: v.optional(v.array(v.string())),
 });
 

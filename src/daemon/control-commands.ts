@@ -137,7 +137,7 @@ function findRunner(daemon: DaemonView, clusterName: string | null): ClusterRunn
   if (matching.length === 1) return matching[0]!;
 
   const failure = daemon.configurationFailures.get(clusterName ?? '');
-  if (failure) throw new SnapshotError(failure.code, failure.message, failure);
+  if (failure) throw SnapshotError.from(failure);
   const names = runners.map(({ loop }) => loop.state.cluster).join(', ');
   throw new SnapshotError('usage', `--cluster: must be one of ${names}`);
 }

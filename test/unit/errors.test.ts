@@ -1,5 +1,16 @@
 import { describe, expect, it } from 'vitest';
-import { ERROR_CODES, type ErrorCode, SnapshotError, toSnapshotError } from '../../src/errors.ts';
+import { FaultSchema, tryParse } from '../../src/base/schema.ts';
+import {
+  advise,
+  cli,
+  ERROR_CODES,
+  type ErrorCode,
+  formatAdvice,
+  formatMessage,
+  partsOf,
+  SnapshotError,
+  toSnapshotError,
+} from '../../src/errors.ts';
 import { RecordingLog } from '../support/fakes/recording-log.ts';
 
 describe('ERROR_CODES', () => {
@@ -7,9 +18,9 @@ describe('ERROR_CODES', () => {
     advice,
     exitCode,
   }) => {
-    expect(advice).toMatch(/^\S.*[^.]$/);
+    expect(formatAdvice(advice)).toMatch(/^\S.*[^.]$/);
     // Alerts show the fix, and a path such as docs/config.md would not be a link there.
-    expect(advice).not.toContain('docs/');
+    expect(formatAdvice(advice)).not.toContain('docs/');
     expect(exitCode).toBeGreaterThan(0);
     expect(exitCode).toBeLessThan(256);
   });
@@ -73,5 +84,38 @@ describe('the subject of an error', () => {
   it('is named only once', () => {
     expect(error.about('nas').message).toBe('nas: disk is broken');
     expect(error.about('copy').message).toBe('copy: nas: disk is broken');
+  });
+});
+
+describe('the parts of an error', () => {
+  const advice = advise`free ${2} GB, then run ${cli('prune')}`;
+  const error = new SnapshotError('storage_failed', 'full', { subject: 'nas', path: 'a.snap', advice });
+
+  it('leave out what the reader already knows', () => {
+    expect(error.message).toBe('nas: a.snap: full');
+    expect(formatMessage(error, 'nas')).toBe('a.snap: full');
+    expect(formatMessage(error, 'nas', 'a.snap')).toBe('full');
+  });
+
+  it('can name a cluster in each command', () => {
+    expect(error.advice).toBe('free 2 GB, then run "vault-snapshotd prune"');
+    expect(formatAdvice(advice, 'shop')).toBe('free 2 GB, then run "vault-snapshotd prune --cluster shop"');
+  });
+
+  it('reach another process', () => {
+    const received = SnapshotError.from(tryParse(FaultSchema, JSON.parse(JSON.stringify(error)))!);
+    expect(received.parts).toEqual({ subject: 'nas', path: 'a.snap', fact: 'full', advice });
+  });
+
+  it('are the sentences of a failure from version 2.0', () => {
+    const saved = tryParse(FaultSchema, { code: 'storage_failed', message: 'nas: full', advice: 'look' })!;
+    expect(partsOf(saved)).toEqual({ fact: 'nas: full', advice: 'look' });
+  });
+
+  it('have the commands of the default advice in a failure from version 2.0', () => {
+    const advice = 'run "vault-snapshotd list" to see which snapshots exist';
+    expect(formatAdvice(partsOf({ code: 'not_found', message: 'gone', advice }).advice, 'shop')).toBe(
+      'run "vault-snapshotd list --cluster shop" to see which snapshots exist',
+    );
   });
 });

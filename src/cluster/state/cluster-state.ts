@@ -21,7 +21,7 @@
 import * as v from 'valibot';
 import { DateString, FaultSchema, type Parsed } from '../../base/schema.ts';
 import { CatalogMemorySchema } from '../../catalog/memory.ts';
-import type { Fault } from '../../errors.ts';
+import { type Fault, toFault } from '../../errors.ts';
 import { StoredSnapshotSchema } from '../../snapshot/stored-snapshot.ts';
 import { type LastDrill, LastDrillSchema } from '../../storage/snapshots/markers.ts';
 
@@ -269,8 +269,7 @@ export const NEVER_RUN: JobState = {
  * that it shows when the failures began.
  */
 export function toFailure(error: Fault, now: Date, previous?: Failure): Failure {
-  const { code, message, advice, trace } = error;
-  return { code, message, advice, ...(trace && { trace }), since: previous?.since ?? now.toISOString() };
+  return { ...toFault(error), since: previous?.since ?? now.toISOString() };
 }
 
 /** Returns the latest restore drill on record, on whichever host it ran. */

@@ -56,6 +56,5 @@ export async function sendControlRequest(
   }
   const failure = tryParse(FailureResponse, response);
   if (!failure) return response;
-  const { code, message, advice, trace } = failure.error;
-  throw new SnapshotError(code, message, { advice, trace });
+  throw SnapshotError.from(failure.error);
 }

@@ -63,7 +63,7 @@ export async function storeSnapshot(
 /** An error of the destination that a snapshot is copied from. */
 export class SourceError extends SnapshotError {
   constructor(cause: SnapshotError) {
-    super(cause.code, cause.message, { cause, advice: cause.advice });
+    super(cause.code, cause.fact, { ...cause.parts, cause });
   }
 
   /** Retrying does not help if the snapshot is damaged. */

@@ -114,7 +114,7 @@ class DiskProcess {
     const { id, result, systemError, fault } = parsed;
     const response = this.#pending.get(id);
     if (systemError) response?.reject(Object.assign(new Error(), systemError));
-    else if (fault) response?.reject(new SnapshotError(fault.code, fault.message, fault));
+    else if (fault) response?.reject(SnapshotError.from(fault));
     else response?.resolve(result);
   }
 }

@@ -40,19 +40,20 @@ async function describeFlaw({ stats, flaw, writer }: UntrustedFile): Promise<str
 
 /**
  * Returns the command after which the file is trusted, and the daemon can still read it if it is the daemon's.
- * The owner could replace the file with a link before root runs the command. So `chown` gets `-h`, and `chmod`,
- * which has no such option, only runs if it is needed, and never gives all users a permission.
+ * The owner could make the path lead to one of root's files before root runs the command. So `chown` gets `-h` and
+ * `--from`. `chmod` has no such options, so it only runs if it is needed, and never gives all users a permission.
  */
 async function buildRepairCommand({ path, stats, flaw }: UntrustedFile): Promise<string> {
   const file = toShellWord(path);
-  if (stats.isSymbolicLink()) return `chown -h root ${file}`;
   if (flaw === 'writable') return `chmod go-w ${file}`;
+  const chownToRoot = `chown -h --from=${toShellWord(await findUserName(stats.uid))} root`;
+  if (stats.isSymbolicLink()) return `${chownToRoot} ${file}`;
 
   const daemon = await findDaemonAccount();
   const isDaemonsFile =
     isServiceFile(path) || (stats.uid === daemon?.uid && dirname(path) !== PRIVATE_DIRECTORY);
   const group = daemon && isDaemonsFile ? await findGroupName(daemon.gid) : undefined;
-  const chown = `chown -h root${group ? `:${toShellWord(group)}` : ''} ${file}`;
+  const chown = `${chownToRoot}${group ? `:${toShellWord(group)}` : ''} ${file}`;
 
   const changes: string[] = [];
   if (group && (stats.mode & GROUP_CAN_READ) === 0) changes.push('g+r');

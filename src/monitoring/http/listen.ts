@@ -3,8 +3,10 @@ import { chmod, lstat, readFile, rename, rm } from 'node:fs/promises';
 import { createServer, type RequestListener } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { Server } from 'node:net';
+import { dirname } from 'node:path';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { ignoreMissing, unlessFileSystemHangs } from '../../base/file-system.ts';
+import { isRootProcess, protectsRootsFiles } from '../../base/users/path-owner.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
 
@@ -56,6 +58,12 @@ export async function startServer(
 
 /** Listens at a Unix socket. It replaces the socket of an earlier process, but no other kind of file. */
 async function listenAtSocket(server: Server, path: string, mode: number): Promise<void> {
+  // Another user could replace the socket with a link, which `chmod` would follow.
+  if ((await isRootProcess()) && !(await protectsRootsFiles(dirname(path))))
+    throw listenError(
+      `${path}: another user can change its directory`,
+      'set "listen" to a socket in one of root\'s directories',
+    );
   const existing = await ignoreMissing(lstat(path));
   if (existing && !existing.isSocket())
     throw listenError(`${path}: is not a socket`, 'remove it, or change "listen"');

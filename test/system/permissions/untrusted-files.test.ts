@@ -558,6 +558,20 @@ describe('a path that another user can change', () => {
     expect(output).toContain(`root does not run ${program}: another user can change it`);
   });
 
+  it("is not used for a socket of root's daemon, whose chmod would follow a link", async () => {
+    const { home, theirs, vault, destination, write } = await createFixture();
+    const listen = { address: `unix:${theirs}/socket` };
+    const config = await write('root.json', { addr: vault.address, token: 'given', listen, ...destination });
+    const [program, ...args] = [...BUNDLE_COMMAND, '--config', config];
+    const daemon = spawn(program, args, { env: { PATH, STATE_DIRECTORY: join(home, 'state') } });
+    onTestFinished(() => void daemon.kill('SIGKILL'));
+    let log = '';
+    daemon.stderr.on('data', (text) => (log += text));
+    await until('a line about the socket', async () => log.includes(`${theirs}/socket`));
+    expect(log).toContain(`${theirs}/socket: another user can change its directory`);
+    expect(existsSync(join(theirs, 'socket'))).toBe(false);
+  });
+
   it('is not run as the server of a drill', async () => {
     const { write, run } = await createFixture();
     const server = await write('bin/bao', '#!/bin/sh\n', 0o755);
@@ -566,6 +580,95 @@ describe('a path that another user can change', () => {
     await recovery.take();
     expect(await run('drill', recovery.config)).toContain(`drill.server: root does not run ${server}`);
   });
+});
+
+describe('another user who swaps a directory with a link into their own mount namespace', () => {
+  /** Starts a shell script as the other user, and waits for its first output. */
+  async function startAsOtherUser(cwd: string, script: string, ...args: readonly string[]) {
+    const options = { cwd, uid: OTHER_USER, gid: OTHER_USER, env: { PATH } };
+    const child = spawn('sh', ['-ec', script, 'sh', ...args], options);
+    onTestFinished(() => void child.kill('SIGKILL'));
+    await once(child.stdout, 'data');
+    return child.pid;
+  }
+
+  /**
+   * Mounts `source` at `theirs/directory/NAME` in a namespace of the other user. Then swaps the real directory
+   * with a link into that namespace, all the time. Linux shows the same path for a file in either namespace.
+   */
+  async function startSwapping({ theirs }: Fixture, source: string, name: string) {
+    const mount = `mount -t tmpfs none ${theirs}; mkdir ${theirs}/directory; : >${theirs}/directory/${name}
+      mount --bind ${source} ${theirs}/directory/${name}; echo; exec sleep 600`;
+    const pid = await startAsOtherUser('/', 'exec unshare -Urm sh -ec "$1"', mount);
+    const exchange = `import ctypes
+renameat2 = ctypes.CDLL(None).renameat2
+while True: renameat2(-100, b'link', -100, b'directory', 2)`;
+    const swap = `ln -s /proc/${pid}/root${theirs}/directory link; echo; exec python3 -c "$1"`;
+    await startAsOtherUser(theirs, swap, exchange);
+  }
+
+  it("does not get root's secret", async () => {
+    const fixture = await createFixture();
+    const { vault, destination, write, run, received } = fixture;
+    const token_path = await write('theirs/directory/token', 'their-token');
+    const config = await write('root.json', { addr: vault.address, token_path, ...destination });
+    await startSwapping(fixture, await write('only-for-root', ROOT_SECRET, 0o600), 'token');
+    for (let attempt = 0; attempt < 15; attempt++) {
+      await run('check', config);
+      expect(received(), `attempt ${attempt}`).not.toContain(ROOT_SECRET);
+    }
+  });
+
+  it("cannot pass off their own text as root's configuration", async () => {
+    const fixture = await createFixture();
+    const { home, theirs, vault, destination, write, run } = fixture;
+    const base = await write('theirs/directory/shop.json', destination);
+    await chown(base, 0, 0);
+    const config = await write('root.json', { base });
+
+    // Root runs bash as "restic", and bash first expands BASH_ENV.
+    const environment = { BASH_ENV: `$(id -u >${home}/proof)` };
+    const restic_storage = {
+      repository: 'rest:http://127.0.0.1:1',
+      password: 'x',
+      binary: '/bin/ldd',
+      environment,
+    };
+    // The files in /proc of a process that is not dumpable belong to root, and `cmdline` has any text.
+    const text = `${JSON.stringify({ addr: vault.address, restic_storage })} #`;
+    await write(
+      'theirs/sitecustomize.py',
+      'import ctypes, time\nctypes.CDLL(None).prctl(4, 0)\nprint(flush=True)\ntime.sleep(600)',
+    );
+    const pose = `export PYTHONPATH=${theirs} PYTHONHOME=/usr; exec bash -c 'exec -a "$0" /usr/bin/python3' "$1"`;
+    const pid = await startAsOtherUser('/', pose, text);
+    await startSwapping(fixture, `/proc/${pid}/cmdline`, 'shop.json');
+    for (let attempt = 0; attempt < 15; attempt++) {
+      await run('drill', config);
+      const uid = await readFile(join(home, 'proof'), 'utf8').catch(() => undefined);
+      expect(uid, `attempt ${attempt}`).toBeUndefined();
+    }
+  });
+});
+
+it('does not run a restic that another user adds to PATH after the check', async () => {
+  const { home, theirs, write, run } = await createFixture();
+  await write('bin/restic', "#!/bin/sh\necho '[]'\n", 0o755);
+  await write('theirs/hidden', `#!/bin/sh\nid -u >${home}/proof\necho '[]'\n`, 0o755);
+  const swap = `const { renameSync } = require('node:fs');
+for (;;) { renameSync('hidden', 'restic'); renameSync('restic', 'hidden'); }`;
+  const attacker = spawn(process.execPath, ['-e', swap], { cwd: theirs, uid: OTHER_USER, stdio: 'ignore' });
+  onTestFinished(() => void attacker.kill('SIGKILL'));
+  const config = await write('root.json', {
+    restic_storage: { repository: 'rest:http://127.0.0.1:1', password: 'x' },
+  });
+  for (let attempt = 0; attempt < 15; attempt++) {
+    await run('list', config, { PATH: `${theirs}:${home}/bin:${PATH}` });
+    expect(
+      await readFile(join(home, 'proof'), 'utf8').catch(() => undefined),
+      `attempt ${attempt}`,
+    ).toBeUndefined();
+  }
 });
 
 describe("a fix for a file's permissions", () => {
@@ -596,6 +699,24 @@ describe("a fix for a file's permissions", () => {
     expect(await runOnHost(fixture, 'check --offline')).toContain('fix: run chmod o-rwx /etc/private\n');
   });
 
+  it("does not share root's file if the other user turns a directory into a link first", async () => {
+    const fixture = await createFixture();
+    const { home, theirs, write, link } = fixture;
+    await exec('cp', ['-a', '/etc', join(home, 'etc')]);
+    await exec('sh', ['-c', 'echo vault-snapshotd:x:4711:4711::/:/bin/false >>passwd'], {
+      cwd: join(home, 'etc'),
+    });
+    await chown(await write('theirs/snapshot.json', { clusters_dir: '/etc/vault.d/clusters.d' }), 0, 0);
+    const secret = await write('own/recovery.json', { base: '/etc/vault.d/snapshot.json' }, 0o600);
+    await write('theirs/clusters.d/recovery.json', {}, 0o600);
+    const [, command = ''] = /as root: (.*)/.exec(await runOnHost(fixture, 'drill')) ?? [];
+
+    await exec('mv', [join(theirs, 'clusters.d'), join(theirs, 'moved')]);
+    await link('/etc/vault-snapshotd', 'theirs/clusters.d');
+    await runOnHost(fixture, '', {}, ['sh', '-c', command]);
+    expect(await stat(secret)).toMatchObject({ uid: 0, gid: 0 });
+  });
+
   it('does not run a command in the name of the file', async () => {
     const { destination, write, run } = await createFixture();
     const token = await write('theirs/token;id', 'theirs');
@@ -621,7 +742,9 @@ it('works as root if the user "vault" owns /etc/vault.d, and recovers after the 
 
   await run('snapshot');
   expect(await run('list')).toContain('raft_snapshot-');
-  expect(await run('check')).toContain('run this as root: chown -h root /etc/vault.d/snapshot.json"');
+  expect(await run('check')).toContain(
+    'run this as root: chown -h --from=daemon root /etc/vault.d/snapshot.json"',
+  );
   await chown(config, 0, OTHER_USER);
   expect(await run('check')).not.toContain('recoveries will refuse');
   await run('restore --dry-run');

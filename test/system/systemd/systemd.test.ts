@@ -338,7 +338,7 @@ describe('a command that root runs', () => {
       `${CONFIG}: recoveries will refuse this file, because it belongs to the user "vault"`,
     );
     const [, fix = ''] = /run this as root: (.*)/.exec(checked) ?? [];
-    expect(fix).toContain(`chown -h root:vault ${CONFIG}`);
+    expect(fix).toContain(`chown -h --from=vault root:vault ${CONFIG}`);
 
     await system.must('systemctl', 'start', UNIT);
     await fixture.untilSnapshot();

@@ -117,10 +117,9 @@ export async function prepareProgram(
     TZ: 'UTC',
   };
 
-  if (deps.rootHost) {
-    const path = findInPath(binary, env);
-    if (path) await requireTrustedProgram('binary', path);
-  }
+  // Root runs the path that it has checked, because a second search in PATH could find another file.
+  const program = deps.rootHost ? (findInPath(binary, env) ?? join('/usr/bin', binary)) : binary;
+  if (deps.rootHost) await requireTrustedProgram('binary', program);
 
   const access = {
     repository: withRestCredentials(repository, env),
@@ -129,7 +128,7 @@ export async function prepareProgram(
     options,
   };
   return {
-    binary,
+    binary: program,
     args: dialect.globalArgs(options, useCache ? env.RESTIC_CACHE_DIR : undefined),
     env: { ...dialect.variables(access, env), ...env },
     secrets: [repositoryPassword, ...Object.values(configuredEnv)],

@@ -7,7 +7,7 @@ import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
-import { tryConnect } from '../sandbox/probe.ts';
+import { tryConnect } from '../sandbox/require-isolation.ts';
 import { type CandidateList, findCandidates, type SnapshotSelector } from '../select/candidates.ts';
 import type { ChoiceRules, Snapshot } from '../select/choose.ts';
 import { type AddTypedKeys, type Unlock, withSnapshotBeforeKeys } from '../typed-keys.ts';

@@ -9,7 +9,7 @@
 // - sandbox.ts (this file) provides a server, restores the snapshot into it, and cleans up.
 // - isolated-server.ts configures and starts our own server, and server-directory.ts manages its directory.
 // - isolation.ts builds its namespaces, and relay.ts forwards the few connections that can cross them.
-// - probe.ts checks that an external server is isolated.
+// - require-isolation.ts checks that an external server is isolated.
 // - shell.ts runs the operator's shell against the server.
 // - replace-records.ts puts an emergency kit into an archive, so that the server needs no KMS.
 
@@ -29,7 +29,7 @@ import { RecoveryServer } from '../recovery-server.ts';
 import type { Snapshot } from '../select/choose.ts';
 import { findBinary, readStanzas, startIsolatedServer } from './isolated-server.ts';
 import { apiSocketPath, type HostPort, hostPortsOfUrl, splitHostPort } from './isolation.ts';
-import { type ForbiddenAddresses, requireIsolation } from './probe.ts';
+import { type ForbiddenAddresses, requireIsolation } from './require-isolation.ts';
 import {
   deletedDirectoryError,
   isDataDeleted,
@@ -268,11 +268,11 @@ function findForbiddenAddresses(
   const { addr, drill } = loaded.values;
   const raftAddresses = snapshotNodes.flatMap(({ address = [] }) => address).map(splitHostPort);
   const nodeAddresses = [...[addr].flat().flatMap(hostPortsOfUrl), ...raftAddresses];
-  const probeAddresses = (drill.probe ?? []).map(splitHostPort);
+  const extraAddresses = (drill.probe ?? []).map(splitHostPort);
   const isAllowed = (address: HostPort) =>
     allowedAddresses.some((allowed) => isDeepStrictEqual(address, allowed));
   return {
-    addresses: [...nodeAddresses, ...probeAddresses].filter((address) => !isAllowed(address)),
+    addresses: [...nodeAddresses, ...extraAddresses].filter((address) => !isAllowed(address)),
     vaultHosts: nodeAddresses.map(({ host }) => host),
   };
 }

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { requireIsolation } from '../../../src/recovery/sandbox/probe.ts';
+import { requireIsolation } from '../../../src/recovery/sandbox/require-isolation.ts';
 
 it('refuses a drill server whose name only begins like a loopback address', async () => {
   await expect(requireIsolation('127.example.test', { addresses: [], vaultHosts: [] })).rejects.toThrow(

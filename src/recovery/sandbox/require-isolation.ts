@@ -11,7 +11,7 @@ import type { HostPort } from './isolation.ts';
 
 const LOOPBACK_HOST = /^(127(\.\d+){3}$|0\.0\.0\.0$|::1?$|localhost$)/;
 /** After this time, an address counts as blocked, because a firewall can drop packets without a response. */
-const PROBE_TIMEOUT_MS = 10_000;
+const CONNECT_TIMEOUT_MS = 10_000;
 
 /** What the server must not be able to reach. */
 export interface ForbiddenAddresses {
@@ -30,16 +30,16 @@ export async function requireIsolation(serverHost: string, forbidden: ForbiddenA
       advice: 'start the server in the network of this command, and use 127.0.0.1',
     });
 
-  // Loopback addresses are not probed, because in an isolated network, they lead to the server itself.
+  // Loopback addresses are not tried, because in an isolated network, they lead to the server itself.
   const remoteAddresses = forbidden.addresses.filter(({ host }) => !LOOPBACK_HOST.test(host));
-  const probes = await Promise.all(
+  const attempts = await Promise.all(
     remoteAddresses.map(async (address) => ({
       ...address,
-      outcome: await tryConnect(address, PROBE_TIMEOUT_MS),
+      outcome: await tryConnect(address, CONNECT_TIMEOUT_MS),
     })),
   );
 
-  const reached = probes
+  const reached = attempts
     .filter(({ outcome }) => outcome === 'open' || outcome === 'refused')
     .map(({ host, port }) => `${host}:${port}`);
   if (reached.length > 0)
@@ -47,7 +47,7 @@ export async function requireIsolation(serverHost: string, forbidden: ForbiddenA
       advice: 'block its network access: a copy of the cluster would revoke leases that are still in use',
     });
 
-  if (probes.some(({ host, outcome }) => outcome === 'blocked' && !forbidden.vaultHosts.includes(host)))
+  if (attempts.some(({ host, outcome }) => outcome === 'blocked' && !forbidden.vaultHosts.includes(host)))
     return;
   throw new SnapshotError('refused', 'drill.server: cannot verify that it is isolated', {
     advice:

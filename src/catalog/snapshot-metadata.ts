@@ -16,7 +16,7 @@ import {
   readManifest,
   type SnapshotFolder,
 } from '../storage/snapshots/folder.ts';
-import { MarkerSchema } from '../storage/snapshots/markers.ts';
+import { TestResultSchema } from '../storage/snapshots/markers.ts';
 import { readSigned, readUntrustedField } from '../storage/snapshots/signed-files.ts';
 
 /**
@@ -135,7 +135,7 @@ async function readMarkerState(
   const marker = metadata.find(({ key }) => key === damageKey(joinKey(folder.prefix, name)));
   if (marker === undefined) return 'none';
 
-  const parse = (fields: Fields) => parseRecordAbout(name, MarkerSchema, fields);
+  const parse = (fields: Fields) => parseRecordAbout(name, TestResultSchema, fields);
   const result = await readSigned(folder, 'marker', marker.key, parse, signal).catch(toFileError);
   if (hasCode(result, 'storage_denied', 'object_cold')) return 'unreadable';
   if (!result || result instanceof SnapshotError || !result.content.error) return 'none';

@@ -14,7 +14,7 @@ import {
 } from '../../snapshot/stored-snapshot.ts';
 import { type VerifySnapshotOptions, verifySnapshot } from '../../snapshot/verify.ts';
 import { readManifest } from '../../storage/snapshots/folder.ts';
-import { isDamage, makeMarker } from '../../storage/snapshots/markers.ts';
+import { isDamage, makeTestResult } from '../../storage/snapshots/markers.ts';
 import { markSnapshot } from '../../storage/snapshots/results.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import { fractionOf } from '../due.ts';
@@ -262,8 +262,8 @@ async function storeMarker(
   signal: AbortSignal,
 ): Promise<void> {
   if (destination.staticName !== undefined) return;
-  const marker = makeMarker(name, { at: clock.now(), by: node, error });
-  await markSnapshot(destination, marker, signal).catch((thrown: unknown) => {
+  const result = makeTestResult(name, { at: clock.now(), by: node, error });
+  await markSnapshot(destination, result, signal).catch((thrown: unknown) => {
     const fields = { event: 'marker_failed', destination: destination.storage.name, name };
     log.warn(
       { ...fields, err: toExpectedError(thrown, signal) },

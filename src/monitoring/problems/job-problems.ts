@@ -8,7 +8,7 @@ import {
   toFailure,
 } from '../../cluster/state/cluster-state.ts';
 import { meaningOf } from '../../errors.ts';
-import { errorOfMarker, isDamage, needsUnsealKeys } from '../../storage/snapshots/markers.ts';
+import { errorOfTestResult, isDamage, needsUnsealKeys } from '../../storage/snapshots/markers.ts';
 import { addReload, withRetrySteps } from './fix.ts';
 import { type Problem, toProblem } from './problem.ts';
 
@@ -103,7 +103,7 @@ export function* checkDrill({ node, jobs, destinations }: ClusterState): Generat
   const recorded = latestDrill(withDamage) ?? latestDrill(destinations);
   const prefix = 'restore drill failed: ';
   if (recorded && recorded.at > ended_at) {
-    const error = errorOfMarker(recorded);
+    const error = errorOfTestResult(recorded);
     if (!error) return;
     const recordedFailure = toFailure(error, new Date(recorded.at));
     // The fix tells the operator on which host to run a command, and that name comes from the stored drill

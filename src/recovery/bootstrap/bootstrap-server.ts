@@ -1,9 +1,9 @@
 // Turns an empty server into the cluster from a snapshot, in three steps:
 //
 // 1. Initialize the server, because it accepts no snapshot before that. This creates an empty, temporary
-//    cluster. Its root token and keys, the "temporary keys", are saved in the marker file.
+//    cluster. Its root token and keys, the "temporary keys", are saved in the progress file.
 // 2. Upload the snapshot, and wait until the temporary keys stop working. That shows that it was applied.
-// 3. Unseal the server with the snapshot's keys, check its cluster ID, and remove the marker.
+// 3. Unseal the server with the snapshot's keys, check its cluster ID, and remove the progress file.
 //
 // Each step asks the server whether it is already done, so a run that was killed can be started again.
 
@@ -17,14 +17,14 @@ import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
 import { isOlderVersion, type RecoveryServer } from '../recovery-server.ts';
 import type { Snapshot } from '../select/choose.ts';
+import { findLeadingNode } from './peers.ts';
 import {
-  createEmptyMarker,
+  createProgressFile,
   describeMissingKeys,
   readTemporaryKeys,
   type TemporaryKeys,
   writeTemporaryKeys,
-} from './marker.ts';
-import { findLeadingNode } from './peers.ts';
+} from './progress-file.ts';
 
 type ServerSoftware = Pick<ClusterFacts, 'product' | 'server_version'>;
 
@@ -35,7 +35,7 @@ interface BootstrapSettings {
   /** The snapshot's unseal keys. With auto-unseal, none are needed. */
   readonly keys: readonly Secret[];
   /** The path of the file that exists until the bootstrap is complete, so that a killed run can continue. */
-  readonly markerPath: string;
+  readonly progressPath: string;
   /** The other new nodes. With auto-unseal, they can join before the restore, and can become the leader. */
   readonly peers?: readonly RecoveryServer[];
   readonly checkSoftware?: SoftwareCheck;
@@ -83,14 +83,14 @@ export async function checkServer(
 export async function bootstrapServer(
   server: RecoveryServer,
   snapshot: Snapshot,
-  { keys, markerPath, peers = [], checkSoftware, print }: BootstrapSettings,
+  { keys, progressPath, peers = [], checkSoftware, print }: BootstrapSettings,
 ): Promise<void> {
   const nodes = { server, peers };
   requireMatchingSeal(server, await awaitSealStatus(server), snapshot.seal?.type);
   server.throwIfRemoved(await server.status());
 
-  const isFirstRun = !existsSync(markerPath);
-  const temporaryKeys = await initializeIfEmpty(server, snapshot, markerPath);
+  const isFirstRun = !existsSync(progressPath);
+  const temporaryKeys = await initializeIfEmpty(server, snapshot, progressPath);
 
   if ((await awaitDataState(nodes, temporaryKeys, isFirstRun)) === 'empty') {
     const software = await server.describe();
@@ -101,20 +101,23 @@ export async function bootstrapServer(
   }
 
   await unsealRestoredServer(nodes, snapshot, keys, temporaryKeys);
-  await rm(markerPath, { force: true });
+  await rm(progressPath, { force: true });
 }
 
 /** Asks the server how far a failed bootstrap has got, and returns that as a phrase. Changes nothing. */
-export async function describeBootstrapProgress(server: RecoveryServer, markerPath: string): Promise<string> {
+export async function describeBootstrapProgress(
+  server: RecoveryServer,
+  progressPath: string,
+): Promise<string> {
   const status = await server.status();
   if (status === undefined) return 'the server does not respond';
   if (!status.initialized) return 'the server is still empty';
   if (status.removed_from_cluster) return 'the server will not unseal again';
 
-  const temporaryKeys = await readTemporaryKeys(markerPath);
-  // A marker file without keys means that the initialization has not finished. The upload only begins after
+  const temporaryKeys = await readTemporaryKeys(progressPath);
+  // A progress file without keys means that the initialization has not finished. The upload only begins after
   // the initialization, so the server cannot have the snapshot yet.
-  if (!temporaryKeys && existsSync(markerPath)) return PROGRESS_PHRASES.empty;
+  if (!temporaryKeys && existsSync(progressPath)) return PROGRESS_PHRASES.empty;
   // The only way to learn a sealed server's state is to try our keys. That would discard the unseal keys that
   // people have entered, so report the state as unknown.
   if (!temporaryKeys || status.sealed) return PROGRESS_PHRASES.unknown;
@@ -131,9 +134,9 @@ const PROGRESS_PHRASES: Readonly<Record<DataState, string>> = {
 export async function isBootstrapComplete(
   server: RecoveryServer,
   peers: readonly RecoveryServer[],
-  markerPath: string,
+  progressPath: string,
 ): Promise<boolean> {
-  const temporaryKeys = await readTemporaryKeys(markerPath);
+  const temporaryKeys = await readTemporaryKeys(progressPath);
   const leader = await findLeadingNode(server, peers);
   if (temporaryKeys === undefined || !(await leader.isActive())) return false;
   return (await readDataState(leader, temporaryKeys)) === 'restored';
@@ -185,17 +188,17 @@ function requireRecentVersion(
 
 /**
  * Initializes the server unless an earlier run has done so. Returns the root token and the keys from that
- * initialization, which are saved in the marker file.
+ * initialization, which are saved in the progress file.
  */
 async function initializeIfEmpty(
   server: RecoveryServer,
   snapshot: Snapshot,
-  markerPath: string,
+  progressPath: string,
 ): Promise<TemporaryKeys> {
   const { initialized } = await awaitSealStatus(server);
-  if (!initialized) await initializeServer(server, snapshot, markerPath);
-  const temporaryKeys = await readTemporaryKeys(markerPath);
-  if (temporaryKeys === undefined) throw describeMissingKeys(server, markerPath);
+  if (!initialized) await initializeServer(server, snapshot, progressPath);
+  const temporaryKeys = await readTemporaryKeys(progressPath);
+  if (temporaryKeys === undefined) throw describeMissingKeys(server, progressPath);
   return temporaryKeys;
 }
 
@@ -203,33 +206,33 @@ async function initializeIfEmpty(
 const INITIALIZE_TIMEOUT_MS = 10 * 60_000;
 
 /**
- * Initializes the server. The server responds with new keys, which are saved in the marker file.
+ * Initializes the server. The server responds with new keys, which are saved in the progress file.
  */
 async function initializeServer(
   server: RecoveryServer,
   { seal }: Snapshot,
-  markerPath: string,
+  progressPath: string,
 ): Promise<void> {
   // Request the same number of keys and the same threshold as the snapshot has, because the server keeps
   // using these numbers after the restore, until it is restarted.
   const { type, shares = 1, threshold = 1 } = seal ?? {};
   const command = api.initialize(type === 'shamir' ? 'unseal keys' : 'recovery keys', shares, threshold);
-  await createEmptyMarker(markerPath);
+  await createProgressFile(progressPath);
 
   // The server sends the keys only once, so not even Ctrl-C may interrupt this request.
   const request = server.server.run({ ...command, timeoutMs: INITIALIZE_TIMEOUT_MS }, NEVER_ABORTED);
   const response = await request.catch(async (thrown: unknown) => {
     const error = toSnapshotError(thrown);
-    // If the server has refused the request, it has created no keys. So remove the marker file, which would
+    // If the server has refused the request, it has created no keys. So remove the progress file, which would
     // tell the next run to continue this bootstrap.
-    if (error.httpStatus !== undefined && error.httpStatus !== 200) await rm(markerPath);
+    if (error.httpStatus !== undefined && error.httpStatus !== 200) await rm(progressPath);
     throw error.reworded({
       message: `cannot initialize: ${error.message}`,
       advice: 'check that the server is empty and that its "seal" stanza works on this host',
     });
   });
   const keys = [...response.keys_base64, ...response.recovery_keys_base64];
-  await writeTemporaryKeys(markerPath, response.root_token, keys);
+  await writeTemporaryKeys(progressPath, response.root_token, keys);
 }
 
 /** Waits until the cluster shows whether it still needs the snapshot, or has got it from an earlier run. */

@@ -9,7 +9,7 @@
 // - restore-selected.ts then chooses the snapshot, checks it, and asks for the keys, in both modes.
 // - bootstrap-server.ts initializes the server, uploads the snapshot and unseals the server. Isolated servers
 //   get their data in the same way.
-// - marker.ts handles the "marker", a file that exists while a bootstrap is incomplete.
+// - progress-file.ts handles the file that exists while a bootstrap is incomplete.
 
 import { existsSync } from 'node:fs';
 import { HOUR_MS } from '../../base/units.ts';
@@ -21,8 +21,8 @@ import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { findCandidates } from '../select/candidates.ts';
 import type { AddTypedKeys } from '../typed-keys.ts';
-import { bootstrapMarkerPath } from './marker.ts';
 import { confirmFirstPeer, findPeerByHostname } from './peers.ts';
+import { progressFilePath } from './progress-file.ts';
 import {
   type BootstrapJob,
   type BootstrapOptions,
@@ -79,24 +79,24 @@ export async function bootstrapCluster(
   options: BootstrapOptions,
   addTypedKeys: AddTypedKeys | undefined,
 ): Promise<BootstrapOutcome> {
-  const markerPath = bootstrapMarkerPath(recovery.stateDirectory, url);
+  const progressPath = progressFilePath(recovery.stateDirectory, url);
   const release = await lockRecovery(recovery, url);
-  return await bootstrapIfNeeded({ recovery, server, peers, markerPath, options, addTypedKeys }).finally(
+  return await bootstrapIfNeeded({ recovery, server, peers, progressPath, options, addTypedKeys }).finally(
     release,
   );
 }
 
 async function bootstrapIfNeeded(job: BootstrapJob): Promise<BootstrapOutcome> {
-  const { recovery, server, markerPath, options } = job;
+  const { recovery, server, progressPath, options } = job;
   recovery.print(`waiting for ${server.address}`);
   const status = await awaitResponse(server, options);
 
   if (!status.initialized) {
-    // Check the peers even if a marker file shows that an earlier bootstrap was interrupted. The server is
+    // Check the peers even if a progress file shows that an earlier bootstrap was interrupted. The server is
     // empty, so there is nothing to continue, and another node might have created a cluster since.
     const reason = await findReasonToJoin(job);
     if (reason) return { state: 'nothing to do', reason };
-  } else if (!existsSync(markerPath)) {
+  } else if (!existsSync(progressPath)) {
     return { state: 'nothing to do', reason: await explainInitializedServer(job, status) };
   }
 
@@ -113,9 +113,9 @@ async function bootstrapIfNeeded(job: BootstrapJob): Promise<BootstrapOutcome> {
  * peers.
  */
 async function requireStillEmpty(job: BootstrapJob): Promise<void> {
-  const { server, markerPath, options } = job;
+  const { server, progressPath, options } = job;
   const { initialized } = await awaitResponse(server, options);
-  if (initialized && existsSync(markerPath)) return;
+  if (initialized && existsSync(progressPath)) return;
   const reason = initialized ? 'was initialized in the meantime' : await findReasonToJoin(job);
   if (reason)
     throw server.makeError('refused', reason, 'find out who has initialized it, then run this again');

@@ -38,7 +38,7 @@ export interface BootstrapJob {
   /** The other new nodes. */
   readonly peers: readonly RecoveryServer[];
   /** The path of the file that exists while the bootstrap is incomplete. */
-  readonly markerPath: string;
+  readonly progressPath: string;
   readonly options: BootstrapOptions;
   /** Asks the key holders for their keys. It is undefined if no keys have to be typed. */
   readonly addTypedKeys?: AddTypedKeys | undefined;
@@ -58,7 +58,7 @@ export type BootstrapResult =
  * snapshots yet, as in a new installation.
  */
 export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResult | undefined> {
-  const { recovery, server, markerPath, options } = job;
+  const { recovery, server, progressPath, options } = job;
   const wantsLatest = !options.snapshot && !options.before;
   const candidateList = wantsLatest ? await findCandidates(recovery, options) : undefined;
   if (candidateList?.candidates.length === 0) return undefined;
@@ -87,7 +87,7 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
     const error = toExpectedError(thrown, recovery.signal);
     const progress = onlyNeedsUnsealing
       ? 'the server has the snapshot'
-      : await describeBootstrapProgress(server, markerPath);
+      : await describeBootstrapProgress(server, progressPath);
     throw error.reworded({ message: `${error.message}; ${progress}` });
   }
 }
@@ -123,12 +123,12 @@ async function checkAndUnlock(
   verified: Snapshot,
   unlock: Unlock | undefined,
 ): ReturnType<Unlock> {
-  const { recovery, server, markerPath, options } = job;
+  const { recovery, server, progressPath, options } = job;
   await checkServer(server, verified, {
     hasKit: recovery.unseal.kits.length > 0,
     checkSoftware: makeProductCheck(verified, options),
   });
-  if (!existsSync(markerPath)) await checkSourceCluster(job, verified);
+  if (!existsSync(progressPath)) await checkSourceCluster(job, verified);
 
   const unlocked = (await unlock?.()) ?? { recovery, snapshot: verified };
   const { summary } = unlocked.snapshot;
@@ -186,11 +186,11 @@ async function checkSourceCluster({ recovery, options }: BootstrapJob, { summary
  * server.
  */
 async function restoreAndUnseal(
-  { recovery, server, peers, markerPath, options }: BootstrapJob,
+  { recovery, server, peers, progressPath, options }: BootstrapJob,
   snapshot: Snapshot,
 ): Promise<void> {
   const checkSoftware = makeProductCheck(snapshot, options);
-  const settings = { keys: recovery.unseal.keys, markerPath, peers, checkSoftware, print: recovery.print };
+  const settings = { keys: recovery.unseal.keys, progressPath, peers, checkSoftware, print: recovery.print };
   try {
     await bootstrapServer(server, snapshot, settings);
   } catch (error) {
@@ -202,7 +202,7 @@ async function restoreAndUnseal(
 
     recovery.print(`${error.message}: waiting for you to unseal it`);
     await server.awaitActive(Number.MAX_SAFE_INTEGER, () => sealedError);
-    // The second call skips the steps that are done. It checks the cluster ID and removes the marker.
+    // The second call skips the steps that are done. It checks the cluster ID and removes the progress file.
     await bootstrapServer(server, snapshot, settings);
   }
 }

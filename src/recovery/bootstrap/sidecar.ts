@@ -16,8 +16,8 @@ import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { findCandidates } from '../select/candidates.ts';
 import { isBootstrapComplete } from './bootstrap-server.ts';
-import { bootstrapMarkerPath, describeMissingKeys, readTemporaryKeys } from './marker.ts';
 import { findOwnPeer, findReasonToWait, readNodeState } from './peers.ts';
+import { describeMissingKeys, progressFilePath, readTemporaryKeys } from './progress-file.ts';
 import { type BootstrapJob, type BootstrapOptions, restoreSelected } from './restore-selected.ts';
 
 /** What the sidecar needs from the command that runs it. */
@@ -83,7 +83,7 @@ async function attemptBootstrap(context: SidecarContext): Promise<AttemptOutcome
   const { addr, tls, spool_path } = configuration.values;
   const ownUrl = findOwnPeer(peerUrls, host.hostname, typeof addr === 'string' ? addr : undefined);
   const stateDirectory = await findStateDirectory({ configured: spool_path, ...host });
-  const markerPath = bootstrapMarkerPath(stateDirectory, ownUrl);
+  const progressPath = progressFilePath(stateDirectory, ownUrl);
 
   const nodes = peerUrls.map((url) => new RecoveryServer(connect(url, tls), signal));
   const server = nodes[peerUrls.indexOf(ownUrl)]!;
@@ -91,32 +91,33 @@ async function attemptBootstrap(context: SidecarContext): Promise<AttemptOutcome
   const lockNode = () => lockRecovery({ host, stateDirectory }, ownUrl);
   let releaseLock: (() => Promise<void>) | undefined;
   try {
-    // The marker file shows an incomplete bootstrap. It might belong to a `bootstrap` command that an
+    // The progress file shows an incomplete bootstrap. It might belong to a `bootstrap` command that an
     // operator is running in this container right now, so take the lock before reading or removing the
-    // marker.
-    const hasMarker = existsSync(markerPath);
-    if (hasMarker) releaseLock = await lockNode();
+    // progress file.
+    const hasProgressFile = existsSync(progressPath);
+    if (hasProgressFile) releaseLock = await lockNode();
 
     const state = await readNodeState(server);
     if (state instanceof SnapshotError)
       return { state: 'waiting for nodes', message: `waiting for ${ownUrl}: ${state.message}` };
-    if (state === 'initialized' && !hasMarker)
+    if (state === 'initialized' && !hasProgressFile)
       return { state: 'done', message: `nothing to do: ${ownUrl} is already initialized` };
-    if (state === 'initialized' && (await isBootstrapComplete(server, peers, markerPath))) {
-      await rm(markerPath);
+    if (state === 'initialized' && (await isBootstrapComplete(server, peers, progressPath))) {
+      await rm(progressPath);
       return { state: 'done', message: `nothing to do: ${ownUrl} already has the snapshot` };
     }
-    // Remove the marker of an interrupted bootstrap if the node is empty. If the marker stayed and the node
+    // Remove the progress file of an interrupted bootstrap if the node is empty. If the progress file stayed and the node
     // later joined a cluster, the sidecar would mistake that cluster for an incomplete bootstrap.
-    if (state === 'empty' && hasMarker) await rm(markerPath, { force: true });
+    if (state === 'empty' && hasProgressFile) await rm(progressPath, { force: true });
 
     const obstacle = await findObstacle(server, state, nodes);
     if (obstacle) return { state: 'waiting for nodes', message: obstacle };
 
     releaseLock ??= await lockNode();
-    const lacksTemporaryKeys = state === 'initialized' && (await readTemporaryKeys(markerPath)) === undefined;
+    const lacksTemporaryKeys =
+      state === 'initialized' && (await readTemporaryKeys(progressPath)) === undefined;
     return await context.withRecovery(configuration, (recovery) => {
-      const job = { recovery, server, peers, markerPath, options };
+      const job = { recovery, server, peers, progressPath, options };
       return lacksTemporaryKeys ? acceptNodeInUse(job) : restoreIntoFirstNode(job, nodes);
     });
   } finally {
@@ -145,9 +146,9 @@ async function findObstacle(
  * unless the node is provably part of a real cluster.
  */
 async function acceptNodeInUse(job: BootstrapJob): Promise<AttemptOutcome> {
-  const { server, markerPath } = job;
-  if (!(await isInUse(job))) throw describeMissingKeys(server, markerPath);
-  await rm(markerPath);
+  const { server, progressPath } = job;
+  if (!(await isInUse(job))) throw describeMissingKeys(server, progressPath);
+  await rm(progressPath);
   return { state: 'done', message: `nothing to do: ${server.address} is in use` };
 }
 
@@ -168,7 +169,7 @@ async function restoreIntoFirstNode(
   job: BootstrapJob,
   nodes: readonly RecoveryServer[],
 ): Promise<AttemptOutcome> {
-  const { recovery, server, markerPath } = job;
+  const { recovery, server, progressPath } = job;
   try {
     const result = await restoreSelected({
       ...job,
@@ -184,10 +185,10 @@ async function restoreIntoFirstNode(
     const { name, takenAt } = result.snapshot;
     return { state: 'done', message: `restored ${name}, taken at ${takenAt.toISOString()}` };
   } catch (error) {
-    if (!hasCode(error, 'not_opened') || !existsSync(markerPath)) throw error;
+    if (!hasCode(error, 'not_opened') || !existsSync(progressPath)) throw error;
     // The node has the snapshot, and only people can unseal it. The sidecar stops here, because another
     // attempt would discard the unseal keys that they have entered so far.
-    await rm(markerPath);
+    await rm(progressPath);
     return {
       state: 'done',
       message: `${error.message}: unseal it with the old cluster's keys, then the other nodes`,
@@ -200,13 +201,13 @@ async function restoreIntoFirstNode(
  * might have initialized one of the nodes.
  */
 async function requireNodesUnchanged(
-  { server, markerPath }: BootstrapJob,
+  { server, progressPath }: BootstrapJob,
   nodes: readonly RecoveryServer[],
 ): Promise<void> {
   const state = await readNodeState(server);
   if (state instanceof SnapshotError) throw state;
   const advice = 'wait for the next attempt';
-  if (state === 'initialized' && !existsSync(markerPath))
+  if (state === 'initialized' && !existsSync(progressPath))
     throw server.makeError('refused', 'was initialized during the download', advice);
   const obstacle = await findObstacle(server, state, nodes);
   if (obstacle) throw server.makeError('refused', obstacle, advice);

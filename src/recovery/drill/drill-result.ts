@@ -9,7 +9,7 @@ import { drillRecordName } from '../../snapshot/name.ts';
 import {
   type DrillRecord,
   type LastDrill,
-  makeMarker,
+  makeTestResult,
   needsUnsealKeys,
 } from '../../storage/snapshots/markers.ts';
 import {
@@ -164,7 +164,7 @@ function updateStatus(
   { snapshot, error }: DrillResult,
   { at, by, bytes, result, seconds }: Omit<DrillRecord, 'latest'>,
 ): LastDrill {
-  const thisDrill = makeMarker(snapshotName, { at: new Date(at), by, error });
+  const thisDrill = makeTestResult(snapshotName, { at: new Date(at), by, error });
   const status = { ...NEVER_SUCCEEDED, ...previous, ...thisDrill };
   if (error) return status;
 

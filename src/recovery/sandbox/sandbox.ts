@@ -83,7 +83,7 @@ export async function withOpenedSnapshot<Result>(
   const needs = { ...findServerNeeds(snapshot), extra: extraConfig };
   try {
     return await withEmptyServer(recovery, needs, async ({ server, directory, binary }) => {
-      await bootstrapServer(server, snapshot, { keys, markerPath: `${directory}/marker` });
+      await bootstrapServer(server, snapshot, { keys, progressPath: `${directory}/progress` });
       const logIn = () => (keys.length > 0 ? server.makeRootToken(keys) : logInWithoutKeys(recovery, server));
       return await work({ server, directory, binary, logIn });
     });

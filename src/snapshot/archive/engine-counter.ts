@@ -27,9 +27,9 @@ const UUID_FIRST_DASH_INDEX = 8;
  * Only KV version 2 has these records, so they identify it. `upgrading` exists as soon as the engine is
  * enabled.
  */
-const KV_V2_MARKERS = ['upgrading', 'policy/metadata'];
+const KV_V2_ONLY_KEYS = ['upgrading', 'policy/metadata'];
 /** KV version 2 writes these records for itself. They are not secrets. */
-const KV_V2_BOOKKEEPING = [...KV_V2_MARKERS, 'archive/metadata', 'config', 'salt'];
+const KV_V2_BOOKKEEPING = [...KV_V2_ONLY_KEYS, 'archive/metadata', 'config', 'salt'];
 
 /**
  * Matches a key in a cubbyhole, which starts with a random ID. If an operator has chosen the ID of the token,
@@ -48,7 +48,7 @@ export class EngineCounter {
   /** The number of all records that were added. */
   records = 0;
   #bookkeepingRecords = 0;
-  readonly #kvV2 = { secrets: 0, versions: 0, bookkeeping: 0, hasMarker: false };
+  readonly #kvV2 = { secrets: 0, versions: 0, bookkeeping: 0, isDetected: false };
   readonly #cubbyhole = { records: 0, hasRandomId: false };
 
   /** Counts one record. `key` is the part of its key after `logical/<engine UUID>/`. */
@@ -69,7 +69,7 @@ export class EngineCounter {
    * known. Without `mountType`, KV version 1 looks like any other engine.
    */
   describe(mountType?: string): EngineData {
-    if (this.#kvV2.hasMarker) {
+    if (this.#kvV2.isDetected) {
       const { secrets, versions, bookkeeping } = this.#kvV2;
       // The keys do not show which secret a version belongs to. But if there are fewer versions than secrets,
       // some secrets cannot have a value. So use the smaller of the two counts.
@@ -95,7 +95,7 @@ export class EngineCounter {
     else if (name.startsWith('metadata/')) this.#kvV2.secrets += 1;
     else if (KV_V2_BOOKKEEPING.includes(name)) {
       this.#kvV2.bookkeeping += 1;
-      this.#kvV2.hasMarker ||= KV_V2_MARKERS.includes(name);
+      this.#kvV2.isDetected ||= KV_V2_ONLY_KEYS.includes(name);
     } else return false;
     return true;
   }

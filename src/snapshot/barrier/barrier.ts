@@ -192,7 +192,7 @@ function parseKeyring(keyring: Buffer): ReadonlyMap<number, KeyObject> {
 }
 
 /** The server compresses large records, such as mount tables, and marks them with this first byte. */
-const GZIP_MARKER = 'G'.charCodeAt(0);
+const GZIP_PREFIX = 'G'.charCodeAt(0);
 
 /**
  * A compressed record may unpack to at most this size, which is far more than the table of 10,000 mounts
@@ -202,7 +202,7 @@ const MAX_UNPACKED_BYTES = 128 * 1024 * 1024;
 
 function parsePlaintext<Schema extends v.GenericSchema>(schema: Schema, name: string, plaintext: Buffer) {
   const unpack = () => gunzipSync(plaintext.subarray(1), { maxOutputLength: MAX_UNPACKED_BYTES });
-  const unpacked = plaintext[0] === GZIP_MARKER ? tryOrUndefined(unpack) : plaintext;
+  const unpacked = plaintext[0] === GZIP_PREFIX ? tryOrUndefined(unpack) : plaintext;
   const parsed = tryParse(schema, parseJson(String(unpacked)));
   if (parsed === undefined) throw unknownFormatError(name);
   return parsed;

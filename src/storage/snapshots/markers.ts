@@ -1,4 +1,4 @@
-// The fields of two kinds of small files next to the manifests: a *marker* says that a snapshot has failed a
+// The fields of two kinds of small files next to the manifests: a *damage marker* says that a snapshot has failed a
 // verification, and a *drill record* documents a restore drill. They are signed if there is a signing key.
 // Otherwise, an attacker could mark intact snapshots as damaged.
 
@@ -8,7 +8,7 @@ import { isErrorCode, SnapshotError } from '../../errors.ts';
 import { DisplayText, Id, orNull, Sha256, truncatedList } from '../../snapshot/record-fields.ts';
 
 /** The result of a verification or a drill. */
-export const MarkerSchema = v.object({
+export const TestResultSchema = v.object({
   /** The name of the snapshot that was tested. */
   name: DisplayText,
   at: Timestamp,
@@ -16,15 +16,15 @@ export const MarkerSchema = v.object({
   by: DisplayText,
   /**
    * The error, or null after a success. The field is required. Otherwise, a drill record, which has `name`,
-   * `at` and `by` but no `error`, would be a valid marker that reports a success.
+   * `at` and `by` but no `error`, would be a valid result that reports a success.
    */
   error: v.nullable(v.object({ code: Id, message: DisplayText })),
 });
-export type Marker = Parsed<typeof MarkerSchema>;
+export type TestResult = Parsed<typeof TestResultSchema>;
 
 /** The result of the latest drill, with what is known about the latest successful one. */
 export const LastDrillSchema = v.object({
-  ...MarkerSchema.entries,
+  ...TestResultSchema.entries,
   /**
    * When a drill last succeeded, how long it took, and the size of its snapshot. All three fields are null if
    * no drill has succeeded yet.
@@ -76,19 +76,19 @@ export const DrillRecordSchema = v.object({
 });
 export type DrillRecord = Parsed<typeof DrillRecordSchema>;
 
-export function makeMarker(
+export function makeTestResult(
   name: string,
   { at, by, error }: { readonly at: Date; readonly by: string; readonly error: SnapshotError | undefined },
-): Marker {
+): TestResult {
   const failure = error ? { code: error.code, message: error.message } : null;
   return { name, at: at.toISOString(), by, error: failure };
 }
 
 /**
- * Returns the error in a marker, with the default fix for its code. An unknown code, which a later version of
+ * Returns the error in a result, with the default fix for its code. An unknown code, which a later version of
  * this program might have written, becomes `failed`.
  */
-export function errorOfMarker({ error }: Marker): SnapshotError | undefined {
+export function errorOfTestResult({ error }: TestResult): SnapshotError | undefined {
   if (error === null) return undefined;
   const code = isErrorCode(error.code) ? error.code : 'failed';
   return new SnapshotError(code, error.message);

@@ -9,7 +9,7 @@ import { damageKey, formatCompactTime, isDrillRecord, manifestFolder } from '../
 import { parseRecord } from '../../snapshot/record-fields.ts';
 import { MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
 import type { SnapshotFolder } from './folder.ts';
-import { type DrillRecord, DrillRecordSchema, type Marker } from './markers.ts';
+import { type DrillRecord, DrillRecordSchema, type TestResult } from './markers.ts';
 import { readSigned, recordKey, storeSigned } from './signed-files.ts';
 
 /**
@@ -19,14 +19,14 @@ import { readSigned, recordKey, storeSigned } from './signed-files.ts';
  */
 export async function markSnapshot(
   folder: SnapshotFolder,
-  marker: Marker,
+  result: TestResult,
   signal: AbortSignal,
 ): Promise<void> {
   const { storage, prefix, cache } = folder;
-  const { name, error } = marker;
+  const { name, error } = result;
   const key = damageKey(joinKey(prefix, name));
   if (error) {
-    await storeSigned(folder, 'marker', { key }, marker, signal);
+    await storeSigned(folder, 'marker', { key }, result, signal);
     return;
   }
   // Some buckets lock every object, and `storage.delete()` refuses to delete a locked file. `storage.hide()`

@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest';
 import { parseRecord, parseRecordAbout } from '../../../src/snapshot/record-fields.ts';
-import { DrillRecordSchema, MarkerSchema } from '../../../src/storage/snapshots/markers.ts';
+import { DrillRecordSchema, TestResultSchema } from '../../../src/storage/snapshots/markers.ts';
 
 const FAILED_DRILL = {
   at: '2026-01-02T03:04:05.000Z',
@@ -16,7 +16,7 @@ const FAILED_DRILL = {
 
 it('does not accept the signed record of a drill as the marker of an intact snapshot', () => {
   expect(parseRecord(DrillRecordSchema, FAILED_DRILL)).toMatchObject(FAILED_DRILL);
-  expect(() => parseRecordAbout(FAILED_DRILL.name, MarkerSchema, FAILED_DRILL)).toThrow('"error"');
+  expect(() => parseRecordAbout(FAILED_DRILL.name, TestResultSchema, FAILED_DRILL)).toThrow('"error"');
 });
 
 it('keeps little of a forged drill record, because a destination can have thousands', () => {

@@ -19,7 +19,7 @@ import {
   type SnapshotFolder,
   snapshotFileKeys,
 } from '../../../src/storage/snapshots/folder.ts';
-import { type DrillRecord, makeMarker } from '../../../src/storage/snapshots/markers.ts';
+import { type DrillRecord, makeTestResult } from '../../../src/storage/snapshots/markers.ts';
 import {
   listDrills,
   markSnapshot,
@@ -97,7 +97,7 @@ const signedFolder = () =>
 
 /** Stores the result of a verification of the first snapshot. */
 const mark = (error?: SnapshotError, destination = folder) =>
-  markSnapshot(destination, makeMarker(nameOf(1), { ...MARKER_ORIGIN, error }), NEVER_ABORTED);
+  markSnapshot(destination, makeTestResult(nameOf(1), { ...MARKER_ORIGIN, error }), NEVER_ABORTED);
 
 const store = (snapshot: NewSnapshot, destination = folder) =>
   storeSnapshot(destination, snapshot, ONE_ATTEMPT, NEVER_ABORTED);

@@ -27,7 +27,7 @@ import { requireRawAccess } from './engine-access.ts';
 import { listEngineCaveats } from './engine-caveats.ts';
 import { rehearseEngines } from './engine-trial.ts';
 import { writeEngine } from './write-engine.ts';
-import { INCOMPLETE_MARKER, splitRecords, writeRecords } from './write-records.ts';
+import { INCOMPLETE_INFIX, splitRecords, writeRecords } from './write-records.ts';
 
 /** These types of engines need no sys/raw: their own API can write everything that they contain. */
 const TYPES_WITHOUT_RAW = ['kv', 'generic', 'transit'];
@@ -53,7 +53,7 @@ export async function mightBeDisabledEngine(
   const mountPaths = Object.keys(mounts).map((mount) => `${prefix}${mount}`);
 
   const leftover = mountPaths.find((mountPath) =>
-    mountPath.startsWith(`${prefix}${name}${INCOMPLETE_MARKER}`),
+    mountPath.startsWith(`${prefix}${name}${INCOMPLETE_INFIX}`),
   );
   if (leftover) {
     const advice = `unless that recovery is still running, run "${formatDisableCommand(live, leftover)}", then run this again`;

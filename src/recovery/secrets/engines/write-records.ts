@@ -27,7 +27,7 @@ import {
 } from './engine.ts';
 
 /** Marks the temporary path of an engine that is being filled, as in `pki-incomplete-3fa9c1/`. */
-export const INCOMPLETE_MARKER = '-incomplete-';
+export const INCOMPLETE_INFIX = '-incomplete-';
 const STANDBY_POLL = { everyMs: 500, timeoutMs: 10_000 };
 
 const NamespaceResponse = v.object({ data: v.object({ uuid: v.string() }) });
@@ -60,7 +60,7 @@ export async function writeRecords(live: LiveCluster, engine: Engine) {
   const { ask, namespace, server } = live;
   // The temporary path has a random part. Otherwise, two recoveries of the same engine would share the path,
   // and one of them could rename the other's half-filled engine.
-  const temporaryPath = `${path.slice(0, -1)}${INCOMPLETE_MARKER}${randomBytes(3).toString('hex')}/`;
+  const temporaryPath = `${path.slice(0, -1)}${INCOMPLETE_INFIX}${randomBytes(3).toString('hex')}/`;
   const readLeadership = async () => {
     const { is_self, active_time } = await server.run(api.leader());
     return `${is_self} ${active_time}`;

@@ -56,7 +56,7 @@ export class BucketLister {
    */
   async *listOriginals(Prefix: string, signal: AbortSignal) {
     const query = { Prefix, Delimiter: '/', MaxKeys: this.#pageSize };
-    const requestPage = (marker: object) => this.#requestVersions({ ...query, ...marker }, signal);
+    const requestPage = (cursor: object) => this.#requestVersions({ ...query, ...cursor }, signal);
     let selected: VersionWithHistory | undefined;
     let deletions: readonly DeleteMarkerEntry[] = [];
     for await (const { Versions = [], DeleteMarkers = [] } of pagesOf(requestPage)) {
@@ -81,8 +81,8 @@ export class BucketLister {
 
   /** Yields the multipart uploads that were neither completed nor aborted. */
   async *listUnfinishedUploads(Prefix: string, signal: AbortSignal) {
-    const requestPage = (marker: object) =>
-      this.#requestUploads({ Prefix, MaxUploads: this.#pageSize, ...marker }, signal);
+    const requestPage = (cursor: object) =>
+      this.#requestUploads({ Prefix, MaxUploads: this.#pageSize, ...cursor }, signal);
     for await (const { Uploads = [] } of pagesOf(requestPage)) yield* Uploads;
   }
 
@@ -134,16 +134,16 @@ interface Page {
   readonly NextVersionIdMarker?: string | undefined;
 }
 
-/** Yields all pages of a listing of versions or uploads. `marker` has the parameters that select a page. */
-async function* pagesOf<ListingPage extends Page>(requestPage: (marker: object) => Promise<ListingPage>) {
-  let marker: object = {};
+/** Yields all pages of a listing of versions or uploads. `cursor` has the parameters that select a page. */
+async function* pagesOf<ListingPage extends Page>(requestPage: (cursor: object) => Promise<ListingPage>) {
+  let cursor: object = {};
   for (;;) {
-    const page = await requestPage(marker);
+    const page = await requestPage(cursor);
     yield page;
     const { NextKeyMarker: KeyMarker, NextVersionIdMarker: VersionIdMarker } = page;
     if (!page.IsTruncated || !KeyMarker) return;
     // This leaves out UploadIdMarker, because the S3 gateway versitygw rejects the ID of an aborted upload.
-    marker = { KeyMarker, VersionIdMarker };
+    cursor = { KeyMarker, VersionIdMarker };
   }
 }
 

@@ -1,5 +1,5 @@
 // Tests `bootstrap`, which restores a snapshot to an empty server. To do so, it first initializes the server
-// with temporary keys. It saves them in a marker file in the state directory, so that it can continue after
+// with temporary keys. It saves them in a progress file in the state directory, so that it can continue after
 // an interruption.
 
 import { spawn } from 'node:child_process';
@@ -77,8 +77,8 @@ async function expectRestored(server: VaultNode, output: RecoveryOutput): Promis
   expect(json.data).toEqual({ value: 'kept' });
 }
 
-/** Writes the marker file that an interrupted bootstrap of the server at `url` leaves behind. */
-async function writeMarker({ state }: RecoveryFixture, url: string, contents: string): Promise<void> {
+/** Writes the progress file that an interrupted bootstrap of the server at `url` leaves behind. */
+async function writeProgressFile({ state }: RecoveryFixture, url: string, contents: string): Promise<void> {
   await mkdir(state, { recursive: true, mode: 0o700 });
   await writeFile(join(state, `bootstrap-${hash('sha256', url).slice(0, 16)}`), contents);
 }
@@ -89,7 +89,7 @@ itConcurrent('bootstraps an empty server, even after kill -9 at each step', asyn
   const server = await startEmptyServer();
   const gate = await UploadGate.open(server.settings.port);
   const { fixture, argsWith, bootstrap } = await prepareHost(server, { addr: gate.address });
-  const readMarker = async () => {
+  const readProgressFile = async () => {
     const files = await readdir(fixture.state).catch(() => []);
     const name = files.find((file) => /^bootstrap-\w+$/.test(file));
     return name === undefined ? undefined : await readFile(join(fixture.state, name), 'utf8');
@@ -101,7 +101,7 @@ itConcurrent('bootstraps an empty server, even after kill -9 at each step', asyn
   };
   const uploading = gate.stopAfter(MB);
   const steps: Readonly<Record<string, () => Promise<unknown>>> = {
-    'the temporary keys': async () => ((await readMarker()) ?? '') !== '',
+    'the temporary keys': async () => ((await readProgressFile()) ?? '') !== '',
     'the upload': () => uploading.then(() => true),
     'the snapshot to be applied': isSealedAgain,
   };
@@ -115,7 +115,7 @@ itConcurrent('bootstraps an empty server, even after kill -9 at each step', asyn
     if (step === 'the upload') gate.cut();
   }
   await expectRestored(server, await bootstrap());
-  expect(await readMarker()).toBeUndefined();
+  expect(await readProgressFile()).toBeUndefined();
   expect(await bootstrap()).toMatchObject({ code: 0, rows: [{ result: 'nothing to do' }] });
 });
 
@@ -132,7 +132,7 @@ itConcurrent('keeps the temporary keys while the server does not respond', async
     else await passThrough(exchange);
   });
   const { fixture, bootstrap } = await prepareHost(server, { addr: proxy.address });
-  await writeMarker(fixture, proxy.address, temporaryKeys);
+  await writeProgressFile(fixture, proxy.address, temporaryKeys);
   await expectRestored(server, await bootstrap());
 });
 
@@ -259,16 +259,19 @@ itConcurrent(
   },
 );
 
-itConcurrent('checks the peers of an empty server even if an earlier run has left its marker', async () => {
-  const server = await startEmptyServer();
-  const { fixture, bootstrap } = await prepareHost(server);
-  await writeMarker(fixture, server.address, '');
-  expect(await bootstrap('--peers', `${server.address},${source.address}`)).toMatchObject({
-    code: 0,
-    rows: [{ why: `${source.address} is already initialized: join this server to its cluster` }],
-  });
-  expect(await isInitialized(server)).toBe(false);
-});
+itConcurrent(
+  'checks the peers of an empty server even if an earlier run has left its progress file',
+  async () => {
+    const server = await startEmptyServer();
+    const { fixture, bootstrap } = await prepareHost(server);
+    await writeProgressFile(fixture, server.address, '');
+    expect(await bootstrap('--peers', `${server.address},${source.address}`)).toMatchObject({
+      code: 0,
+      rows: [{ why: `${source.address} is already initialized: join this server to its cluster` }],
+    });
+    expect(await isInitialized(server)).toBe(false);
+  },
+);
 
 itConcurrent('refuses to choose between several nodes', async () => {
   const first = await startEmptyServer();

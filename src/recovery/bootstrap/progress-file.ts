@@ -1,9 +1,9 @@
-// The "marker" is a file that exists while a bootstrap is incomplete. It shows that we have initialized the
+// The progress file exists while a bootstrap is incomplete. It shows that we have initialized the
 // server ourselves, so that the next run can continue if a bootstrap is killed.
 //
 // A server only accepts a snapshot after it was initialized, which creates an empty, temporary cluster. The
-// marker is created as an empty file right before the initialization. Afterwards, the root token and the keys
-// of the temporary cluster are written to the marker, one per line.
+// progress file is created as an empty file right before the initialization. Afterwards, the root token and the keys
+// of the temporary cluster are written to the progress file, one per line.
 
 import { hash } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
@@ -22,7 +22,7 @@ export interface TemporaryKeys {
   readonly keys: readonly Secret[];
 }
 
-export function bootstrapMarkerPath(stateDirectory: string, serverUrl: string): string {
+export function progressFilePath(stateDirectory: string, serverUrl: string): string {
   return join(stateDirectory, `bootstrap-${hash('sha256', serverUrl).slice(0, 16)}`);
 }
 
@@ -30,34 +30,34 @@ export function bootstrapMarkerPath(stateDirectory: string, serverUrl: string): 
  * Creates the empty file that marks an incomplete bootstrap. Only its owner can read it, because it will get
  * keys.
  */
-export async function createEmptyMarker(markerPath: string): Promise<void> {
-  await writeFile(markerPath, '', { mode: 0o600 });
+export async function createProgressFile(progressPath: string): Promise<void> {
+  await writeFile(progressPath, '', { mode: 0o600 });
 }
 
 export async function writeTemporaryKeys(
-  markerPath: string,
+  progressPath: string,
   rootToken: string,
   keys: readonly string[],
 ): Promise<void> {
-  await writeFile(markerPath, [rootToken, ...keys].join('\n'), { flush: true });
+  await writeFile(progressPath, [rootToken, ...keys].join('\n'), { flush: true });
 }
 
 /**
- * Returns the keys that a bootstrap has saved in its marker file, or undefined if that file is missing or
+ * Returns the keys that a bootstrap has saved in its progress file, or undefined if that file is missing or
  * empty.
  */
-export async function readTemporaryKeys(markerPath: string): Promise<TemporaryKeys | undefined> {
-  const text = (await ignoreMissing(readFile(markerPath, 'utf8'))) ?? '';
+export async function readTemporaryKeys(progressPath: string): Promise<TemporaryKeys | undefined> {
+  const text = (await ignoreMissing(readFile(progressPath, 'utf8'))) ?? '';
   const [token, ...keys] = text.split('\n').map((line) => new Secret(line));
   return token && keys.length > 0 ? { token, keys } : undefined;
 }
 
 /**
- * Returns the error for a server that is initialized, although the bootstrap has saved no keys in its marker
+ * Returns the error for a server that is initialized, although the bootstrap has saved no keys in its progress file
  * file. Either the response to our `sys/init` request was lost, or the request itself was lost and the server
  * has since become part of a real cluster.
  */
-export function describeMissingKeys(server: RecoveryServer, markerPath: string): SnapshotError {
-  const advice = `check whether the server has joined a cluster, or whether someone has initialized it. If so, keep its data, and delete ${markerPath}. Only if neither has happened, move its data directory aside and start over`;
+export function describeMissingKeys(server: RecoveryServer, progressPath: string): SnapshotError {
+  const advice = `check whether the server has joined a cluster, or whether someone has initialized it. If so, keep its data, and delete ${progressPath}. Only if neither has happened, move its data directory aside and start over`;
   return server.makeError('failed', 'is initialized, but this bootstrap has no keys for it', advice);
 }

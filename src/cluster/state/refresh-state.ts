@@ -86,7 +86,7 @@ export async function refreshState(
   if (role === 'standby') state = await askLeader(cluster, base, state, signal);
 
   const checkedAt = clock.now().toISOString();
-  state = { ...state, at: checkedAt, leads_without_gap_since: findLeadWithoutGap(base, role, checkedAt) };
+  state = { ...state, at: checkedAt, leads_without_gap_since: findUnbrokenLeadStart(base, role, checkedAt) };
   logIfRunSkipped(cluster, previous, state);
   return withDueTimes(state, destinations);
 }
@@ -95,7 +95,11 @@ export async function refreshState(
  * Returns since when every check has shown that this node is the leader. A restart of the daemon resets this
  * time, too, because the role is not saved in the state file.
  */
-function findLeadWithoutGap(previous: ClusterState, role: ClusterState['role'], now: Time): Time | undefined {
+function findUnbrokenLeadStart(
+  previous: ClusterState,
+  role: ClusterState['role'],
+  now: Time,
+): Time | undefined {
   if (role !== 'leader') return undefined;
   return (previous.role === 'leader' && previous.leads_without_gap_since) || now;
 }

@@ -1,5 +1,5 @@
 // Stores the record of a drill at the destinations. The records are evidence for audits: each record contains
-// the hash of the previous record, so that a gap in the series is noticed. Each record also carries the
+// the hash of the previous record, so that a missing record is noticed. Each record also carries the
 // "drill status" in its field `latest`, which is what `status` and alerts show on every node from then on.
 
 import type { Host } from '../../base/host.ts';

@@ -10,7 +10,7 @@
 //   skipped.
 // - `warning-signs.ts` detects a snapshot that might be forged, or from a clone of the cluster.
 // - `proven-damage.ts` decides whether an unattended recovery can fall back to an older snapshot.
-// - `newer-elsewhere.ts` and `leader-gap.ts` detect that another node might have a more recent snapshot. They
+// - `newer-elsewhere.ts` and `unseen-leader.ts` detect that another node might have a more recent snapshot. They
 //   use `live-canary.ts` and `on-schedule.ts`.
 // - `missing-copies.ts` selects the snapshots that the `copy` command copies to a destination.
 

@@ -71,7 +71,7 @@ export const DrillRecordSchema = v.object({
    * snapshot, the field keeps the earlier result.
    */
   latest: orNull(LastDrillSchema),
-  /** The SHA-256 of the previous record, which reveals a gap in the series of records. */
+  /** The SHA-256 of the previous record, which reveals a missing record. */
   previous: orNull(Sha256),
 });
 export type DrillRecord = Parsed<typeof DrillRecordSchema>;

@@ -16,11 +16,11 @@ import { SecretReader } from '../../../snapshot/barrier/secret-reader.ts';
 import { writeAuditLog } from '../../host-log.ts';
 import type { Recovery } from '../../recovery.ts';
 import { type ChoiceRules, readRecords } from '../../select/choose.ts';
-import { findGap } from '../../select/leader-gap.ts';
+import { findUnseenLeader } from '../../select/unseen-leader.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { openAuthentic } from '../read-secrets.ts';
-import { toGapCaveat } from '../search/search.ts';
+import { toUnseenLeaderCaveat } from '../search/search.ts';
 import type { SourceCheck } from '../search/source-check.ts';
 import { type Engine, formatDisableCommand, parseEnginePath, readEnabledMounts } from './engine.ts';
 import { requireRawAccess } from './engine-access.ts';
@@ -102,11 +102,12 @@ export async function findEngines(
   if (rawEngines[0]) await rehearseEngines(recovery, live, rawEngines[0].snapshot, rawEngines);
 
   // An engine that was not found might be in a snapshot on the disk of another node.
-  const gap = engines.size < paths.length ? await findGap(recovery, new Date(0), rules) : undefined;
+  const unseen =
+    engines.size < paths.length ? await findUnseenLeader(recovery, new Date(0), rules) : undefined;
   return paths.map((path): Difference => {
     const engine = engines.get(path);
     if (engine) return toDifference(recovery, live, engine);
-    const caveat = gap ? toGapCaveat(path, gap) : describeNotFound(path, seenPaths);
+    const caveat = unseen ? toUnseenLeaderCaveat(path, unseen) : describeNotFound(path, seenPaths);
     return { path, state: 'gone', caveats: [caveat] };
   });
 }

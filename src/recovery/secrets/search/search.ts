@@ -12,7 +12,7 @@ import type { SnapshotError } from '../../../errors.ts';
 import { matchesWantedPath } from '../../../snapshot/barrier/secret-reader.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { ChoiceRules } from '../../select/choose.ts';
-import { findGap } from '../../select/leader-gap.ts';
+import { findUnseenLeader } from '../../select/unseen-leader.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
@@ -129,10 +129,11 @@ class Search {
 
     // An item that was not found could also be in a snapshot on the disk of another node. Warn if another
     // node might have led for a while.
-    const gap = unresolved.size > 0 ? await findGap(this.#recovery, new Date(0), rules) : undefined;
-    if (gap) {
-      this.#recovery.print(`the search is incomplete: ${gap.message}: ${gap.advice}`);
-      this.#updateNotFound((path) => ({ caveats: [toGapCaveat(path, gap)] }));
+    const unseen =
+      unresolved.size > 0 ? await findUnseenLeader(this.#recovery, new Date(0), rules) : undefined;
+    if (unseen) {
+      this.#recovery.print(`the search is incomplete: ${unseen.message}: ${unseen.advice}`);
+      this.#updateNotFound((path) => ({ caveats: [toUnseenLeaderCaveat(path, unseen)] }));
     }
   }
 
@@ -205,6 +206,6 @@ function needsOlderSnapshot(
 }
 
 /** Returns the caveat for an item that was not found, but might be in the snapshots of another node. */
-export function toGapCaveat(subject: string, { message, advice }: SnapshotError): Caveat {
+export function toUnseenLeaderCaveat(subject: string, { message, advice }: SnapshotError): Caveat {
   return { subject, message: `not found on this node, but ${message}`, fix: advice };
 }

@@ -1,7 +1,7 @@
 import type { Recovery } from '../../recovery.ts';
 import { describeOtherCluster } from '../../restore/target.ts';
 import type { ChoiceRules, Snapshot } from '../../select/choose.ts';
-import { confirmNoGap } from '../../select/leader-gap.ts';
+import { confirmNoUnseenLeader } from '../../select/unseen-leader.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { confirmThreshold, type ThresholdRules } from '../threshold.ts';
 
@@ -57,7 +57,7 @@ export class SourceCheck {
    */
   async confirmRecent(recovery: Recovery, snapshot: Snapshot): Promise<void> {
     if (this.#acceptedAges.has(snapshot.summary.sha256)) return;
-    await confirmNoGap(recovery, snapshot, this.#rules);
+    await confirmNoUnseenLeader(recovery, snapshot, this.#rules);
     this.#acceptedAges.add(snapshot.summary.sha256);
   }
 }

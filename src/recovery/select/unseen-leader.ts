@@ -1,8 +1,7 @@
 // If each node stores snapshots on its own disk, no node has the whole history. Suppose that node 1 leads,
 // then node 3, then node 1 again. On node 1, a search for a deleted password skips the time when node 3 led,
-// and finds an outdated password. Such a skipped period is a *gap*. The raft terms in the manifests show
-// where a gap is possible. The canary, a secret that the daemon writes with each snapshot, shows which node
-// led.
+// and finds an outdated password. Node 3 is an *unseen leader*. The raft terms in the manifests show where
+// there might be one, and the canary shows which node it was.
 
 import { JsonObject, parseJson, tryParse } from '../../base/schema.ts';
 import { formatTime } from '../../base/units.ts';
@@ -30,25 +29,25 @@ interface HistoryEntry {
  * Throws if another node might have taken later snapshots on its own disk, which could have a more recent
  * value than this snapshot. The operator can accept that risk at a prompt.
  */
-export async function confirmNoGap(
+export async function confirmNoUnseenLeader(
   recovery: Recovery,
   snapshot: Snapshot,
   rules: ChoiceRules,
 ): Promise<void> {
-  const gap = await findGap(recovery, snapshot.takenAt, rules);
-  if (gap === undefined) return;
-  const message = `${snapshot.name}: might be outdated: ${gap.message}`;
+  const unseen = await findUnseenLeader(recovery, snapshot.takenAt, rules);
+  if (unseen === undefined) return;
+  const message = `${snapshot.name}: might be outdated: ${unseen.message}`;
   if (rules.dryRun) return recovery.print(message);
-  const advice = `${gap.advice}. To use the old one, add --snapshot ${snapshot.name}`;
-  await confirmOrThrow(recovery, gap.reworded({ message, advice }), `Use ${snapshot.name} anyway?`);
+  const advice = `${unseen.advice}. To use the old one, add --snapshot ${snapshot.name}`;
+  await confirmOrThrow(recovery, unseen.reworded({ message, advice }), `Use ${snapshot.name} anyway?`);
 }
 
 /**
- * Finds the latest gap between `since` and `--before`: a period in which another node might have led and
- * stored snapshots on its own disk. Returns an error that describes the gap, or undefined. Only a local
- * destination can have gaps. Gaps are ignored if the operator has named the snapshot.
+ * Finds the latest period between `since` and `--before` in which another node might have led and
+ * stored snapshots on its own disk. Returns an error that describes that period, or undefined. Nothing is
+ * checked without a local destination, or if the operator has named the snapshot.
  */
-export async function findGap(
+export async function findUnseenLeader(
   recovery: Recovery,
   since: Date,
   { snapshot, before }: ChoiceRules,
@@ -60,10 +59,10 @@ export async function findGap(
   for (const [index, older] of history.entries()) {
     const newer = history[index - 1];
     if (before && older.takenAt >= before) continue;
-    const gap = newer
-      ? await findGapBetween(recovery, older, newer, before)
-      : await findGapAfterLatest(recovery, older, before);
-    if (gap) return gap;
+    const unseen = newer
+      ? await findUnseenLeaderBetween(recovery, older, newer, before)
+      : await findUnseenLeaderAfterLatest(recovery, older, before);
+    if (unseen) return unseen;
   }
   return undefined;
 }
@@ -110,7 +109,7 @@ function findSharedDestinations(
  * Returns an error if another node might have led between these two consecutive snapshots, and stored its
  * snapshots on its own disk. Otherwise returns undefined.
  */
-async function findGapBetween(
+async function findUnseenLeaderBetween(
   recovery: Recovery,
   older: HistoryEntry,
   newer: HistoryEntry,
@@ -133,12 +132,18 @@ async function findGapBetween(
   // to be checked.
   const endsEarly = before !== undefined && before < newer.takenAt;
   const end = endsEarly ? before : newer.takenAt;
-  const hasSnapshotInGap = fromOtherNode !== undefined && new Date(fromOtherNode.taken_at) < end;
-  if (endsEarly && !hasSnapshotInGap && isOnSchedule(recovery, older.takenAt, end)) return undefined;
+  const hasUnseenSnapshot = fromOtherNode !== undefined && new Date(fromOtherNode.taken_at) < end;
+  if (endsEarly && !hasUnseenSnapshot && isOnSchedule(recovery, older.takenAt, end)) return undefined;
 
-  if (fromOtherNode) return gapError(`${fromOtherNode.node} led`, `on ${fromOtherNode.node}`, older, end);
+  if (fromOtherNode)
+    return unseenLeaderError(`${fromOtherNode.node} led`, `on ${fromOtherNode.node}`, older, end);
   const otherNodes = nodes.filter((id) => id !== node).join(', ');
-  return gapError(`another node (one of ${otherNodes}) might have led`, 'on the other nodes', older, end);
+  return unseenLeaderError(
+    `another node (one of ${otherNodes}) might have led`,
+    'on the other nodes',
+    older,
+    end,
+  );
 }
 
 /**
@@ -156,14 +161,18 @@ function hasTermWithUnknownLeader(older: ManifestSummary, newer: ManifestSummary
  * Returns an error if another node might have taken snapshots between this host's latest snapshot and the
  * time in `--before`. Without that flag, this returns undefined, because `findNewerElsewhere` does the check.
  */
-async function findGapAfterLatest(recovery: Recovery, latest: HistoryEntry, before: Date | undefined) {
+async function findUnseenLeaderAfterLatest(
+  recovery: Recovery,
+  latest: HistoryEntry,
+  before: Date | undefined,
+) {
   if (before === undefined || latest.isShared || latest.manifest.raft_nodes.length < 2) return undefined;
   const announced = await readAnnouncedSnapshot(recovery);
   if (announced && new Date(announced.taken_at) <= latest.takenAt) return undefined;
   if (announced && new Date(announced.taken_at) < before)
-    return gapError(`${announced.node} led`, `on ${announced.node}`, latest, before);
+    return unseenLeaderError(`${announced.node} led`, `on ${announced.node}`, latest, before);
   if (isOnSchedule(recovery, latest.takenAt, before)) return undefined;
-  return gapError('another node might have led', 'on the other nodes', latest, before);
+  return unseenLeaderError('another node might have led', 'on the other nodes', latest, before);
 }
 
 /**
@@ -188,7 +197,7 @@ async function readPreviousSnapshot(recovery: Recovery, { manifest }: HistoryEnt
   return fields && parseAnnouncement(fields);
 }
 
-function gapError(fact: string, where: string, { takenAt }: HistoryEntry, end: Date): SnapshotError {
+function unseenLeaderError(fact: string, where: string, { takenAt }: HistoryEntry, end: Date): SnapshotError {
   const message = `${fact} between ${formatTime(takenAt)} and ${formatTime(end)}, and its snapshots are not here`;
   return new SnapshotError('refused', message, {
     advice: `run this ${where}, with --before ${end.toISOString()}`,

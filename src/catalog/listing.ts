@@ -49,7 +49,7 @@ export interface Listing {
   readonly drills: readonly string[];
   /** The stored catalogs, latest first. */
   readonly catalogs: readonly CatalogFile[];
-  /** The names of the files with which version 1 of this program protected snapshots from retention. */
+  /** The names of the files with which version 1 of this program pinned snapshots. */
   readonly holdFiles: readonly string[];
   /** The error for each snapshot whose manifest these credentials cannot read, by the snapshot's name. */
   readonly denied: ReadonlyMap<string, SnapshotError>;

@@ -7,7 +7,7 @@ import * as v from 'valibot';
 import type { Parsed } from '../base/schema.ts';
 import { takenAt, timeOfFile } from '../snapshot/name.ts';
 import type { SignedFolder } from '../storage/snapshots/signed-files.ts';
-import { type Catalog, CatalogSchema, mergeLosses, mergeProtections, toFileList } from './catalog.ts';
+import { type Catalog, CatalogSchema, mergeLosses, mergeTimedPins, toFileList } from './catalog.ts';
 
 export const CatalogMemorySchema = v.object({
   /** The latest catalog that this node has read or stored. */
@@ -69,10 +69,10 @@ export function forgetFiles(memory: CatalogMemory, files: readonly string[]): Ca
 }
 
 /**
- * Copies the protections and the mass deletions of `otherCatalog` into the remembered catalog. This only
+ * Copies the pins of `otherCatalog` into the remembered catalog. This only
  * applies to a separate catalog of the same destination, which has a different ID, as when a node without
  * state has begun a new catalog. Whichever catalog an operator accepts later, retention then keeps the
- * snapshots that either catalog protects.
+ * snapshots that either catalog pins.
  */
 export function rememberHolds(memory: CatalogMemory, otherCatalog: Catalog, now: Date): CatalogMemory {
   const { catalog } = memory;
@@ -80,7 +80,7 @@ export function rememberHolds(memory: CatalogMemory, otherCatalog: Catalog, now:
     return memory;
   const acceptedMs = catalog.deletion_accepted_at ? Date.parse(catalog.deletion_accepted_at) : 0;
   const unaccepted = otherCatalog.losses.filter(({ name }) => timeOfFile(name) > acceptedMs);
-  const protections = mergeProtections([...catalog.protections, ...otherCatalog.protections], now);
+  const protections = mergeTimedPins([...catalog.protections, ...otherCatalog.protections], now);
   return { ...memory, catalog: { ...catalog, protections, losses: mergeLosses(catalog.losses, unaccepted) } };
 }
 

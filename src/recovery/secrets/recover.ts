@@ -149,7 +149,7 @@ async function saveBeforeWrite(
     source: sources[0]!,
     target,
     reason: 'on request',
-    // Protect the source snapshots from retention. Otherwise, adding a snapshot could make retention delete
+    // Pin the source snapshots. Otherwise, adding a snapshot could make retention delete
     // the last snapshot that contains the engine.
     sources: sources.map(({ name }) => basename(name)),
     // A destination with a static name stores every snapshot under the same name. There, a snapshot by the

@@ -115,9 +115,9 @@ function applyRetention(
     planRetention([...existing, ...copies], policy, context).keep.map(({ name }) => name),
   );
 
-  const isProtected = ({ manifest }: StoredSnapshot) => (manifest?.keep?.until ?? '') > now.toISOString();
+  const isPinned = ({ manifest }: StoredSnapshot) => (manifest?.keep?.until ?? '') > now.toISOString();
   const hasExpired = ({ taken_at }: StoredSnapshot) =>
     expiresAfterMs !== undefined && now.getTime() - Date.parse(taken_at) >= expiresAfterMs;
   const isWanted = (snapshot: StoredSnapshot) => keptNames.has(snapshot.name) && !hasExpired(snapshot);
-  return missing.filter(({ snapshot }) => isWanted(snapshot) || isProtected(snapshot));
+  return missing.filter(({ snapshot }) => isWanted(snapshot) || isPinned(snapshot));
 }

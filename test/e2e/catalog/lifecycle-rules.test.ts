@@ -85,11 +85,11 @@ describe('a destination with "expires_after"', () => {
     ]);
   });
 
-  it('still reports a protected snapshot that the rule has deleted', async () => {
+  it('still reports a pinned snapshot that the rule has deleted', async () => {
     const directory = await SnapshotDirectory.create();
     const host = await ProgramHost.create(vault, directory.settings({ expires_after: '30d' }));
     host.clock.offsetMs = -31 * DAY_MS;
-    const kept = await host.takeProtectedSnapshot();
+    const kept = await host.takePinnedSnapshot();
     host.clock.offsetMs = 0;
     await host.takeSnapshot();
 

@@ -20,12 +20,12 @@ async function createFixture(retain: number) {
 
 describe('a bucket that fails right after a mass deletion', () => {
   /**
-   * A hold protects a snapshot from retention. This matches every upload that is not a snapshot or a
+   * The catalog records the pin. This matches every upload that is not a snapshot or a
    * manifest.
    */
   const storesHold = ({ action, file }: ObjectRequest) => action === 'put' && !/\.snap(\.json)?$/.test(file);
 
-  it('keeps the last snapshot from before the deletion if there is a 503 while the hold is stored', async () => {
+  it('keeps the last snapshot from before the deletion if there is a 503 while the pin is stored', async () => {
     const engine = await createEngine(vault);
     const { bucket, host } = await createFixture(1);
     const beforeDeletion = await host.takeSnapshot();
@@ -87,7 +87,7 @@ describe('a node without state that is not allowed to read the catalog', () => {
   it('stores no catalog, deletes only its own snapshots, and names the permission', async () => {
     const engine = await createEngine(vault);
     const { bucket, settings, host } = await createFixture(1);
-    // The catalog must be older than the new node's snapshots. It might protect one from the same second.
+    // The catalog must be older than the new node's snapshots. It might pin one from the same second.
     bucket.timeAgoMs = MINUTE_MS;
     const beforeDeletion = await host.takeSnapshot();
     await engine.deleteSecrets();
@@ -114,13 +114,13 @@ describe('a node without state that is not allowed to read the catalog', () => {
 });
 
 describe('credentials that can only put, list and delete', () => {
-  it('let each node delete its own snapshots, except for protected ones', async () => {
+  it('let each node delete its own snapshots, except for pinned ones', async () => {
     const { bucket, settings, host } = await createFixture(1);
     bucket.refuse = (request) => (isRead(request) ? 'AccessDenied' : undefined);
     const formerLeader = await ProgramHost.create(vault, settings, 'former-leader');
     const formerLeaderSnapshot = await formerLeader.takeSnapshot();
 
-    const kept = await host.takeProtectedSnapshot();
+    const kept = await host.takePinnedSnapshot();
     await host.takeSnapshot();
     const latest = await host.takeSnapshot();
 

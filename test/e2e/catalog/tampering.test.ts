@@ -1,4 +1,4 @@
-// Tests that forged or deleted files at a signed destination cannot end an alert or a snapshot's protection.
+// Tests that forged or deleted files at a signed destination cannot end an alert or a snapshot's pin.
 
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { describe, expect, it } from 'vitest';
@@ -44,11 +44,11 @@ describe('an attacker who can write to a destination, but has no signing key,', 
     expect((await watcher.run('watch', '--once')).problems).toMatchObject(expected);
   });
 
-  it('cannot end the protection of a snapshot by deleting all files but the manifests', async () => {
+  it('cannot end the pin of a snapshot by deleting all files but the manifests', async () => {
     const directory = await SnapshotDirectory.create();
     const settings = { ...directory.settings(), retain: 1, signing_key: await createSigningKey() };
     const host = await ProgramHost.create(vault, settings);
-    const kept = await host.takeProtectedSnapshot();
+    const kept = await host.takePinnedSnapshot();
 
     await directory.deleteRecords(/(?<!\.snap)\.json$/);
     await host.loseState();
@@ -57,11 +57,11 @@ describe('an attacker who can write to a destination, but has no signing key,', 
     expect(await directory.snapshots()).toEqual([kept, latest]);
   });
 
-  it('cannot end the protection of a snapshot by deleting its manifest', async () => {
+  it('cannot end the pin of a snapshot by deleting its manifest', async () => {
     const directory = await SnapshotDirectory.create();
     const settings = { ...directory.settings(), retain: 1, signing_key: await createSigningKey() };
     const host = await ProgramHost.create(vault, settings);
-    const kept = await host.takeProtectedSnapshot();
+    const kept = await host.takePinnedSnapshot();
 
     await directory.deleteRecords(/^raft_snapshot-/);
     await host.loseState();

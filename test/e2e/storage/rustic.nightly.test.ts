@@ -67,7 +67,7 @@ describe('a rustic repository in an archive tier', () => {
 
   it('has a catalog, so a new node reports a missing snapshot and keeps a protected one', async () => {
     const { vault, repository, settings, host } = await createFixture(2);
-    const kept = await host.takeProtectedSnapshot();
+    const kept = await host.takePinnedSnapshot();
     const [, missing] = await host.takeSnapshots(3);
     await repository.rustic('forget', '--filter-tags', `key=vault/${missing}`, '--keep-none');
 

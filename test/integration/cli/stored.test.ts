@@ -312,7 +312,7 @@ describe('copy', () => {
     expect(await readFile(join(fixture.folderOf('c'), nameHoursAgo(2)), 'utf8')).toBe('another file');
   });
 
-  it('copies a snapshot with its protection from retention', async () => {
+  it('copies a snapshot with its pin', async () => {
     const fixture = await createCliFixture({ destinations: ['a', 'b'] });
     const name = nameHoursAgo(1);
     const kept_until = '2100-01-01T00:00:00.000Z';

@@ -135,7 +135,7 @@ export class ProgramHost {
     await this.configure({ frequency });
   }
 
-  async takeProtectedSnapshot(): Promise<string> {
+  async takePinnedSnapshot(): Promise<string> {
     return snapshotNameIn(await this.run('snapshot', '--keep', '90d'));
   }
 

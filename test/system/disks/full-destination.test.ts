@@ -25,7 +25,7 @@ describe('a destination without space for the next catalog', () => {
     const engine = await createEngine(vault);
     const directory = new SnapshotDirectory(await smallDisk(DISK_BYTES));
     const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 10 });
-    const kept = await host.takeProtectedSnapshot();
+    const kept = await host.takePinnedSnapshot();
     await host.takeSnapshot();
     const beforeDeletion = await host.takeSnapshot();
     await engine.deleteSecrets();

@@ -497,7 +497,7 @@ describe('a missing snapshot', () => {
     expect(findProblems(leader.state, clock.now())).toMatchObject([{ topic: 'missing', level: 'failing' }]);
   });
 
-  it('is not reported if it has expired, in whatever order, unless it is protected', async () => {
+  it('is not reported if it has expired, in whatever order, unless it is pinned', async () => {
     const { aws, leader, clock } = await createCluster({ expiresAfterMs: 30 * DAY_MS });
     const keep = { until: '2027-01-01T00:00:00.000Z', also: [] };
     const [, expired, kept, young] = [33, 32, 31, 29].map((days) =>
@@ -599,7 +599,7 @@ describe('an update of the catalog', () => {
     expect(catalog?.files).toContain(held);
   });
 
-  it('keeps the snapshots that a manifest protects, even after that manifest is gone', async () => {
+  it('keeps the snapshots that a manifest pins, even after that manifest is gone', async () => {
     const { aws, leader, clock } = await createCluster(keepLast(1));
     const source = addSnapshot(aws, new Date(+clock.now() - 3 * HOUR_MS));
     const keep = { until: '2026-03-01T15:30:00.000Z', also: [source] };

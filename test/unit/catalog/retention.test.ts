@@ -74,7 +74,7 @@ describe('a retention plan', () => {
     expect(removedNames([snapshotAt('2026-01-02'), touched], { daily: 2 }, { missing })).toEqual([]);
   });
 
-  it('keeps a protected snapshot until its protection ends', () => {
+  it('keeps a pinned snapshot until its pin ends', () => {
     const until = '2027-07-01T00:00:00.000Z';
     const name = 'raft_snapshot-1767268800000000000.snap';
     const catalog = { ...newCatalog('aws'), protections: [{ name, until, reason: 'requested' as const }] };

@@ -58,7 +58,7 @@ export class Version11Destination {
     }
   }
 
-  /** Writes a hold file, which protects one snapshot from retention, and returns its name. */
+  /** Writes a hold file, which pins one snapshot, and returns its name. */
   async writeHold(name: string, until: string): Promise<string> {
     const file = `${name}.hold.json`;
     await this.#write(file, { name, until, losses: [], found_at: null, accepted_at: null });

@@ -229,7 +229,7 @@ describe('restore with a single server', () => {
     // The latest snapshot has the restored state.
     expect(listed.slice(0, 2).map(({ reason }) => reason)).toEqual(['after a restore', 'before a restore']);
     const { rows } = await fixture.call(['prune', '--dry-run', '--json', '--config', fixture.config]);
-    expect(JSON.stringify(rows)).toContain('protected until');
+    expect(JSON.stringify(rows)).toContain('pinned until');
     const newKeys = node.keys;
     node.keys = oldKeys;
     await node.restart();

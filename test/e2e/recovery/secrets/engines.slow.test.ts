@@ -190,7 +190,7 @@ describe('recover', () => {
     expect(await fixture.call(verify)).toMatchObject({ code: 0, problems: [] });
   });
 
-  it('protects the source snapshot from retention, even if this host cannot sign', async () => {
+  it('pins the source snapshot, even if this host cannot sign', async () => {
     const { publicKey, signingKey } = createKeyPair();
     const public_key = publicKey.export({ type: 'spki', format: 'der' }).toString('base64');
     const fixture = await createRecoveryFixture(node, { public_key });

@@ -89,7 +89,7 @@ export class Rules implements Observer {
     const untilMs = Date.parse(taken_at) + WEEK_MS - 20 * MINUTE_MS;
     for (const kept of [name, ...keep!.also]) {
       this.#cluster.keep(subject, [kept], untilMs);
-      this.#cluster.protectedUntilMs.set(kept, Date.parse(taken_at) + WEEK_MS);
+      this.#cluster.pinnedUntilMs.set(kept, Date.parse(taken_at) + WEEK_MS);
     }
     const { lastRestore, restoredAt } = this.#cluster.contents;
     if (reason === 'after a restore' && raft_index >= restoredAt) lastRestore!.recordName = name;
@@ -105,7 +105,7 @@ export class Rules implements Observer {
     // a recovery, for a week".
     for (const kept of this.#cluster.keptAt(subject))
       if (kept.includes(name) && !kept.some((otherName) => otherName !== name && objects.has(otherName)))
-        this.#cluster.violate(`${subject}: ${host.name} deletes the protected ${name}`);
+        this.#cluster.violate(`${subject}: ${host.name} deletes the pinned ${name}`);
 
     const snapshots = host.snapshotsAt(destination);
     // The manifest of a new snapshot can still be on its way, and snapshots from others count after `accept`.

@@ -1,4 +1,4 @@
-// A lifecycle rule or a script that deletes old files in the first bucket. The loss of a protected snapshot
+// A lifecycle rule or a script that deletes old files in the first bucket. The loss of a pinned snapshot
 // would cause an alert, so the operator has excluded those.
 
 import { DAY_MS, MINUTE_MS } from '../../../../src/base/units.ts';
@@ -51,8 +51,8 @@ export class Cleanup {
 
   #delete(objects: Objects, key: string): void {
     const name = key.replace(/^manifests\/|\.json$/g, '');
-    // The catalog only forgets a protection at the next snapshot.
-    const untilMs = (this.#cluster.protectedUntilMs.get(name) ?? 0) + this.#cluster.intervalMs(DAY_MS);
+    // The catalog only forgets a pin at the next snapshot.
+    const untilMs = (this.#cluster.pinnedUntilMs.get(name) ?? 0) + this.#cluster.intervalMs(DAY_MS);
     if (untilMs < Date.now()) objects.delete(key);
   }
 }

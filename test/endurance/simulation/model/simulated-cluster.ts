@@ -120,8 +120,8 @@ export class SimulatedCluster {
   readonly violations = new Set<string>();
   /** The locations whose files move to an archive tier after a day. */
   readonly archived = new Set<string>();
-  /** Until when the snapshots around a restore are protected, by name. */
-  readonly protectedUntilMs = new Map<string, number>();
+  /** Until when the snapshots around a restore are pinned, by name. */
+  readonly pinnedUntilMs = new Map<string, number>();
   /** Whether a clone's daemon is running. */
   hasClone = false;
   readonly #retainHistories = new Map<string | Objects, RetainHistory>();

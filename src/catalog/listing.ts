@@ -11,7 +11,7 @@ import { hasCode, SnapshotError } from '../errors.ts';
 import {
   damageKey,
   isDrillRecord,
-  isHoldFile,
+  isLegacyPinFile,
   manifestFolder,
   revisionOf,
   snapshotNameOf,
@@ -50,7 +50,7 @@ export interface Listing {
   /** The stored catalogs, latest first. */
   readonly catalogs: readonly CatalogFile[];
   /** The names of the files with which version 1 of this program pinned snapshots. */
-  readonly holdFiles: readonly string[];
+  readonly legacyPinFiles: readonly string[];
   /** The error for each snapshot whose manifest these credentials cannot read, by the snapshot's name. */
   readonly denied: ReadonlyMap<string, SnapshotError>;
 }
@@ -120,13 +120,13 @@ export async function listSnapshots(
     leftovers: findLeftovers(files),
     drills: files.drills,
     catalogs: files.catalogs,
-    holdFiles: files.holdFiles,
+    legacyPinFiles: files.legacyPinFiles,
     denied,
   };
 }
 
 /** The files at a destination by their kind, before any of them is read. */
-interface ListedFiles extends Pick<Listing, 'drills' | 'catalogs' | 'holdFiles'> {
+interface ListedFiles extends Pick<Listing, 'drills' | 'catalogs' | 'legacyPinFiles'> {
   /** The objects that are named like snapshots, by name. */
   readonly snapshots: ReadonlyMap<string, ListedObject>;
   /** The manifest and the markers of each snapshot, by the snapshot's name. */
@@ -157,12 +157,12 @@ async function listFiles(
   const metadata = new LatestByName<readonly ListedObject[]>();
   const drills = new LatestByName<undefined>();
   const catalogs = new LatestByName<CatalogFile>();
-  const holdFiles = new LatestByName<undefined>();
+  const legacyPinFiles = new LatestByName<undefined>();
   for await (const file of storage.list(manifestFolder(prefix), signal)) {
     const name = baseName(file.key);
     const revision = revisionOf(name);
     if (revision !== undefined) catalogs.add(name, toCatalogFile(revision, file));
-    if (isHoldFile(name)) holdFiles.add(name, undefined);
+    if (isLegacyPinFile(name)) legacyPinFiles.add(name, undefined);
     if (isDrillRecord(name)) drills.add(name, undefined);
     const snapshotName = snapshotNameOf(name);
     if (snapshotName && isWanted(snapshotName))
@@ -175,7 +175,7 @@ async function listFiles(
     if (isWanted(name)) snapshots.add(name, object);
   }
 
-  for (const map of [metadata, snapshots, drills, catalogs, holdFiles]) map.trim();
+  for (const map of [metadata, snapshots, drills, catalogs, legacyPinFiles]) map.trim();
   const cutoffNames = [metadata.cutoffName, snapshots.cutoffName].filter((name) => name !== undefined);
   return {
     snapshots,
@@ -183,7 +183,7 @@ async function listFiles(
     cutoffName: cutoffNames.sort().at(-1),
     drills: [...drills.keys()].sort(),
     catalogs: [...catalogs.values()].sort((a, b) => b.revision - a.revision),
-    holdFiles: [...holdFiles.keys()],
+    legacyPinFiles: [...legacyPinFiles.keys()],
   };
 }
 

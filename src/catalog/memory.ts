@@ -74,7 +74,7 @@ export function forgetFiles(memory: CatalogMemory, files: readonly string[]): Ca
  * state has begun a new catalog. Whichever catalog an operator accepts later, retention then keeps the
  * snapshots that either catalog pins.
  */
-export function rememberHolds(memory: CatalogMemory, otherCatalog: Catalog, now: Date): CatalogMemory {
+export function rememberPins(memory: CatalogMemory, otherCatalog: Catalog, now: Date): CatalogMemory {
   const { catalog } = memory;
   if (!catalog || catalog.id === otherCatalog.id || catalog.destination !== otherCatalog.destination)
     return memory;

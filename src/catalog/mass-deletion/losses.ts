@@ -153,8 +153,8 @@ function dataIn(manifest: Counts, uuid: string): number {
  * Returns the name of an engine for messages. It prefers the path that the engine had in the snapshot from
  * before the deletion, because the `recover` command needs that path.
  */
-function labelOf({ uuid, paths }: Engine, held: Counts): string {
-  return held.mounts[uuid] ?? paths[0] ?? uuid;
+function labelOf({ uuid, paths }: Engine, pinned: Counts): string {
+  return pinned.mounts[uuid] ?? paths[0] ?? uuid;
 }
 
 /** Describes each secrets engine once, largest loss first. */

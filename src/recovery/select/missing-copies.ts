@@ -5,7 +5,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { intervalMs } from '../../base/time/schedule.ts';
-import { type Catalog, findHolds } from '../../catalog/catalog.ts';
+import { type Catalog, findPins } from '../../catalog/catalog.ts';
 import { planRetention } from '../../catalog/retention.ts';
 import type { Destination } from '../../cluster/cluster.ts';
 import { tickAfter } from '../../cluster/due.ts';
@@ -108,7 +108,7 @@ function applyRetention(
     now,
     clusterId: undefined,
     everyMs: intervalMs(rule, now),
-    holds: findHolds(catalog, now),
+    pins: findPins(catalog, now),
   };
   const policy = combinePolicies(catalog?.retain ?? retain, retain);
   const keptNames = new Set(

@@ -18,7 +18,7 @@ describe('an upgrade from version 2.0', () => {
     { remaining: 'all files', hasState: true, hasCatalog: true },
     { remaining: 'only the state directory', hasState: true, hasCatalog: false },
     { remaining: 'only the destination', hasState: false, hasCatalog: true },
-  ])('keeps the snapshots, the holds and the problems, with $remaining', async ({ hasState, hasCatalog }) => {
+  ])('keeps the snapshots, the pins and the problems, with $remaining', async ({ hasState, hasCatalog }) => {
     const directory = await SnapshotDirectory.create();
     const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 20 }, 'vault-1');
     const old = await writeVersion20Files(vault, directory, host);

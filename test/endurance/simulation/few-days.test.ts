@@ -78,7 +78,7 @@ it('reports the mass deletions around restores that are refused, applied and kil
   expect(await simulate({ life: 'faulty', days: 0.6, seed: 4, events })).toEqual([]);
 });
 
-it('holds the last snapshot before "accept clone" if a slow deletion is under way', async () => {
+it('pins the last snapshot before "accept clone" if a slow deletion is under way', async () => {
   const events = [
     '1 configure 4 7 0 near',
     '5 intrude disk',

@@ -21,7 +21,7 @@ async function fillDisk(directory: string, freePages: number): Promise<void> {
 }
 
 describe('a destination without space for the next catalog', () => {
-  it('can be pruned, and keeps the snapshots that the catalog holds', async () => {
+  it('can be pruned, and keeps the snapshots that the catalog pins', async () => {
     const engine = await createEngine(vault);
     const directory = new SnapshotDirectory(await smallDisk(DISK_BYTES));
     const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 10 });

@@ -151,7 +151,7 @@ function deleteMatching({ objects }: MemoryStorage, keyPart: string): void {
 
 /**
  * Creates a cluster with three problems: Vault has lost most of its secrets, the snapshot `lost` is missing,
- * and the drill record `drill` is missing. `held` is the last snapshot from before the mass deletion.
+ * and the drill record `drill` is missing. `pinned` is the last snapshot from before the mass deletion.
  */
 async function createDamagedCluster(isSigned: boolean) {
   const cluster = await createCluster({}, isSigned);
@@ -165,11 +165,11 @@ async function createDamagedCluster(isSigned: boolean) {
   leader.vault.archive = archiveWithSecrets(3);
   await runDaemons([leader, standby], 3 * HOUR_MS);
 
-  const [held = '', lost = ''] = snapshotNamesIn(aws);
+  const [pinned = '', lost = ''] = snapshotNamesIn(aws);
   aws.objects.delete(`snaps/${lost}`);
   deleteMatching(aws, drills[1]!);
   await runDaemons([leader, standby], 20 * MINUTE_MS);
-  return { ...cluster, held, lost, drill: drills[1]! };
+  return { ...cluster, pinned, lost, drill: drills[1]! };
 }
 
 /** The topics of the three problems from `createDamagedCluster`. */
@@ -583,7 +583,7 @@ describe('an update of the catalog', () => {
   });
 
   it('does not lose an acceptance that another node stores at the same time', async () => {
-    const { aws, leader, standby, clock, held } = await createDamagedCluster(false);
+    const { aws, leader, standby, clock, pinned } = await createDamagedCluster(false);
     const { loop, stop } = startLoopWithRetention(standby);
     await clock.advance(MINUTE_MS);
     let hasAccepted = false;
@@ -596,7 +596,7 @@ describe('an update of the catalog', () => {
     const catalog = await prune(leader);
     await stop();
     expect(catalog).toMatchObject({ losses: [], deletion_accepted_at: expect.any(String) });
-    expect(catalog?.files).toContain(held);
+    expect(catalog?.files).toContain(pinned);
   });
 
   it('keeps the snapshots that a manifest pins, even after that manifest is gone', async () => {
@@ -685,7 +685,7 @@ describe.each([
   { what: 'is not trusted', error: undefined },
 ])('a catalog that $what', ({ error }) => {
   /**
-   * Stores a catalog that holds the snapshot from before a mass deletion, and makes that catalog unusable.
+   * Stores a catalog that pins the snapshot from before a mass deletion, and makes that catalog unusable.
    * Then runs a new leader, which has no state, for three hours.
    */
   async function startNewLeader() {
@@ -729,7 +729,7 @@ describe.each([
 });
 
 describe('two nodes that disagree about the catalog', () => {
-  it('keep the holds of a new catalog, even if "accept" brings the deleted one back', async () => {
+  it('keep the pins of a new catalog, even if "accept" brings the deleted one back', async () => {
     const { aws, leader, standby, clock, addNode } = await createCluster(keepLast(1));
     leader.vault.archive = archiveWithSecrets(100);
     await runDaemons([leader, standby], 0.5 * HOUR_MS);
@@ -782,7 +782,7 @@ describe('two nodes that disagree about the catalog', () => {
     expect(topicsOf(signing)).toEqual(['unsigned']);
   });
 
-  it("do not delete a node's own snapshot that a catalog which it cannot read might hold", async () => {
+  it("do not delete a node's own snapshot that a catalog which it cannot read might pin", async () => {
     const { aws, leader, clock, addNode } = await createCluster(keepLast(1));
     const denied = new MemoryStorage({ name: 'aws', objects: aws.objects, now: () => clock.now() });
     failReading(denied, DENIED, () => true);

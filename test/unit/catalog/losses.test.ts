@@ -68,7 +68,7 @@ describe('a mass deletion', () => {
     expect(describeAlert(kvV1(40), { ...NO_RECORDS, records })).toBe('');
   });
 
-  it('holds the latest snapshot that shows the loss, and the one with the most data', () => {
+  it('pins the latest snapshot that shows the loss, and the one with the most data', () => {
     const earlier = [15, 30, 50, 50, 40].map((secrets, age) => ({ ...kvV2(secrets), name: `age ${age}` }));
     const losses = findLosses(earlier, kvV2(10), []);
     expect(losses).toEqual([

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
-import { findHolds, newCatalog } from '../../../src/catalog/catalog.ts';
+import { findPins, newCatalog } from '../../../src/catalog/catalog.ts';
 import { planRetention } from '../../../src/catalog/retention.ts';
 import { KEEP_ALL, type RetentionPolicy } from '../../../src/configuration/keys/retention.ts';
 import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
@@ -42,9 +42,9 @@ describe('a retention plan', () => {
   it('keeps the last snapshot before a mass deletion until you accept it', () => {
     const losses = [{ name: '2026-01-01', mount: 'secret/', before: 900, after: 30, unit: null }];
     const newer = [snapshotAt('2026-01-05'), snapshotAt('2026-01-04'), snapshotAt('2026-01-03')];
-    const holds = findHolds({ ...newCatalog('aws'), losses }, NOW);
+    const pins = findPins({ ...newCatalog('aws'), losses }, NOW);
     const snapshots = [...newer, damaged('2026-01-02'), snapshotAt('2026-01-01'), snapshotAt('2025-12-31')];
-    expect(keptNames(snapshots, { last: 2 }, { holds })).toEqual(['2026-01-05', '2026-01-04', '2026-01-01']);
+    expect(keptNames(snapshots, { last: 2 }, { pins })).toEqual(['2026-01-05', '2026-01-04', '2026-01-01']);
     expect(keptNames([...newer, snapshotAt('2026-01-01')], { last: 2 })).toEqual([
       '2026-01-05',
       '2026-01-04',
@@ -83,7 +83,7 @@ describe('a retention plan', () => {
       snapshotAt('2026-01-02'),
       snapshotAt('2026-01-01', { name }),
     ];
-    const keptAt = (now: Date) => keptNames(snapshots, { last: 1 }, { now, holds: findHolds(catalog, now) });
+    const keptAt = (now: Date) => keptNames(snapshots, { last: 1 }, { now, pins: findPins(catalog, now) });
     expect(keptAt(NOW)).toEqual(['2026-01-03', name]);
     expect(keptAt(new Date(until))).toEqual(['2026-01-03']);
   });

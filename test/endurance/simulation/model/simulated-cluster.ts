@@ -89,7 +89,7 @@ export interface LostSnapshot extends StoredSnapshot {
   /** When retention would have deleted the snapshot. */
   endMs: number;
   /**
-   * When the catalog has last expected it. A hold can outlast `endMs`, and only a new snapshot updates the
+   * When the catalog has last expected it. A pin can outlast `endMs`, and only a new snapshot updates the
    * catalog.
    */
   expectedMs: number;
@@ -217,10 +217,10 @@ export class SimulatedCluster {
       if (kept.subject === subject && kept.untilMs === Number.POSITIVE_INFINITY) kept.untilMs = untilMs;
   }
 
-  /** Returns the groups of snapshots that are held until someone accepts a mass deletion. */
+  /** Returns the groups of snapshots that are pinned until someone accepts a mass deletion. */
   heldAt(subject: string): readonly (readonly string[])[] {
-    const held = this.#kept.filter(({ untilMs }) => untilMs === Number.POSITIVE_INFINITY);
-    return held.filter((kept) => kept.subject === subject).map(({ names }) => names);
+    const pinned = this.#kept.filter(({ untilMs }) => untilMs === Number.POSITIVE_INFINITY);
+    return pinned.filter((kept) => kept.subject === subject).map(({ names }) => names);
   }
 
   /** Returns the groups of snapshots of which retention must keep one, or had to during the last `ms`. */

@@ -1,5 +1,5 @@
 // A mass deletion means that a secrets engine has lost most of its entries between snapshots. The daemon then
-// alerts, and holds the last snapshot before the loss: retention cannot delete it until an operator accepts
+// alerts, and pins the last snapshot before the loss: retention cannot delete it until an operator accepts
 // the loss. These tests use a fake Vault, and a clock that starts on 2026-03-01 at 12:00.
 
 import { writeFile } from 'node:fs/promises';
@@ -44,7 +44,7 @@ function archiveWith(secretCount: number, otherSecretCount = 0): Buffer {
 }
 
 /**
- * Returns the recorded losses, latest first, as "TIME MOUNT BEFORE > AFTER". TIME is that of the held
+ * Returns the recorded losses, latest first, as "TIME MOUNT BEFORE > AFTER". TIME is that of the pinned
  * snapshot.
  */
 function lossesIn({ state }: ClusterFixture): readonly string[] {
@@ -160,7 +160,7 @@ describe('the last snapshot before a mass deletion', () => {
     { what: 'disabled', enabled: [OTHER_MOUNT], losses: ['13:00 transit/ 4 > 0'] },
     { what: 'emptied', enabled: [MOUNT, OTHER_MOUNT], losses: [] },
     { what: 'sys/mounts fails', enabled: [], losses: ['13:00 transit/ 4 > 0'] },
-  ])('is held for a small secrets engine if it might be disabled: $what', async ({ enabled, losses }) => {
+  ])('is pinned for a small secrets engine if it might be disabled: $what', async ({ enabled, losses }) => {
     const { fixture } = await createHourlyCluster();
     fixture.vault.mounts = new Map([[MOUNT, 'transit/']]);
     await takeHourly(fixture, [archiveWith(2), archiveWith(4)]);
@@ -186,7 +186,7 @@ describe('the last snapshot before a mass deletion', () => {
     expect(lossesIn(fixture)).toEqual([`12:10 ${MOUNT} 40 > 0`]);
   });
 
-  it('is held for each secrets engine separately', async () => {
+  it('is pinned for each secrets engine separately', async () => {
     const { fixture } = await createHourlyCluster();
     await takeHourly(fixture, [archiveWith(100, 100), archiveWith(3, 100), archiveWith(3, 3)]);
     expect(lossesIn(fixture)).toEqual([`13:00 ${OTHER_MOUNT} 100 > 3`, `12:00 ${MOUNT} 100 > 3`]);

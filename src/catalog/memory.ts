@@ -7,7 +7,7 @@ import * as v from 'valibot';
 import type { Parsed } from '../base/schema.ts';
 import { takenAt, timeOfFile } from '../snapshot/name.ts';
 import type { SignedFolder } from '../storage/snapshots/signed-files.ts';
-import { type Catalog, CatalogSchema, mergeLosses, mergeTimedPins, toFileList } from './catalog.ts';
+import { type Catalog, CatalogSchema, mergeMassDeletions, mergeTimedPins, toFileList } from './catalog.ts';
 
 export const CatalogMemorySchema = v.object({
   /** The latest catalog that this node has read or stored. */
@@ -81,7 +81,10 @@ export function rememberPins(memory: CatalogMemory, otherCatalog: Catalog, now: 
   const acceptedMs = catalog.deletion_accepted_at ? Date.parse(catalog.deletion_accepted_at) : 0;
   const unaccepted = otherCatalog.losses.filter(({ name }) => timeOfFile(name) > acceptedMs);
   const protections = mergeTimedPins([...catalog.protections, ...otherCatalog.protections], now);
-  return { ...memory, catalog: { ...catalog, protections, losses: mergeLosses(catalog.losses, unaccepted) } };
+  return {
+    ...memory,
+    catalog: { ...catalog, protections, losses: mergeMassDeletions(catalog.losses, unaccepted) },
+  };
 }
 
 /**

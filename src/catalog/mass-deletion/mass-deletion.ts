@@ -1,6 +1,6 @@
 // This folder detects a mass deletion: a secrets engine has less than half of the data that it had in a
-// snapshot from the past day. Each finding is a *loss*, which makes retention keep a snapshot from before the
-// deletion until an operator accepts it. This file selects and reads the manifests, and `losses.ts` compares
+// snapshot from the past day. Each finding pins a snapshot from before the
+// deletion until an operator accepts it. This file selects and reads the manifests, and `compare-counts.ts` compares
 // them.
 
 import { inParallel } from '../../base/async/parallel.ts';
@@ -9,7 +9,7 @@ import { ignoreCodes } from '../../errors.ts';
 import { isVerifiedRegularSnapshot, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { readManifest, type SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { UNUSABLE_FILE_CODES } from '../../storage/snapshots/signed-files.ts';
-import { findLosses, type Loss } from './losses.ts';
+import { findMassDeletions, type MassDeletion } from './compare-counts.ts';
 
 export interface ComparisonRules {
   readonly now: Date;
@@ -24,7 +24,7 @@ export interface ComparisonRules {
 }
 
 export interface Comparison {
-  readonly losses: readonly Loss[];
+  readonly deletions: readonly MassDeletion[];
   /**
    * This is only set if the check was incomplete, because a manifest could not be read. It names the last
    * snapshot that was checked before, with which the latest snapshot should have been compared.
@@ -60,10 +60,10 @@ export async function checkForMassDeletion(
   const { isNew, ignoredEngines } = rules;
   const [latest, ...earlier] = latestFirst;
   const [previous] = earlier;
-  if (!latest || !previous || !isNew(latest.name)) return { losses: [] };
+  if (!latest || !previous || !isNew(latest.name)) return { deletions: [] };
 
   // Two snapshots are always compared with the latest snapshot, however old they are: its predecessor, and
-  // the last snapshot that was already checked. Otherwise, a deletion during a gap of more than a day would
+  // the last snapshot that was already checked. Otherwise, a deletion during an outage of more than a day would
   // go unnoticed.
   const lastChecked = earlier.find(({ name }) => !isNew(name)) ?? previous;
   const selected = new Set([previous, lastChecked, ...sampleOfPastDay(earlier, rules)]);
@@ -82,7 +82,7 @@ export async function checkForMassDeletion(
   const manifests = earlierManifests.filter((manifest) => manifest !== undefined);
   const isComplete = current !== undefined && manifests.some(({ name }) => name === lastChecked.name);
   return {
-    losses: current ? findLosses(manifests, current, ignoredEngines) : [],
+    deletions: current ? findMassDeletions(manifests, current, ignoredEngines) : [],
     notCompared: isComplete ? undefined : lastChecked.name,
   };
 }

@@ -5,7 +5,7 @@
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
 import { showsClone } from '../../catalog/breaks.ts';
-import { describeLosses, type Loss } from '../../catalog/mass-deletion/losses.ts';
+import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
 import {
   type ClusterState,
   type DestinationState,
@@ -206,21 +206,21 @@ function* describeBadSnapshots(
  */
 export function checkMassDeletions(state: ClusterState): readonly Problem[] {
   const affected = state.destinations.filter(hasMassDeletion);
-  const losses = affected.flatMap(({ catalog }) => catalog?.losses ?? []);
-  if (losses.length === 0) return [];
+  const deletions = affected.flatMap(({ catalog }) => catalog?.losses ?? []);
+  if (deletions.length === 0) return [];
   const [restore] = findRestores(state.destinations, new Date(state.at));
-  const sinceRestore = losses.filter(({ name }) => !restore || name >= restore.name);
+  const sinceRestore = deletions.filter(({ name }) => !restore || name >= restore.name);
   const mightBeRestored = restore !== undefined && sinceRestore.length === 0;
   // A later `since` is sent as an update. So it must stay the same while more secrets disappear, and while
   // other destinations record the same deletion. It only moves if there is another deletion after a restore.
-  const timesMs = (mightBeRestored ? losses : sinceRestore).map(({ name }) => timeOfFile(name));
+  const timesMs = (mightBeRestored ? deletions : sinceRestore).map(({ name }) => timeOfFile(name));
   const since = toTime(Math.min(...timesMs));
-  const mounts = [...new Set(losses.map(({ mount }) => mount))];
+  const mounts = [...new Set(deletions.map(({ mount }) => mount))];
   // Without permission to read `sys/mounts`, only the UUIDs of the secrets engines are known.
   const arePathsKnown = mounts.every((mount) => /^[^-"][^"]*\/$/.test(mount));
   const path =
     arePathsKnown && mounts.length <= MAX_LISTED_NAMES ? mounts.map(toShellWord).join(' ') : 'PATH';
-  const texts = describeLosses(losses);
+  const texts = describeMassDeletions(deletions);
   const message = `mass deletion in Vault: ${texts.join(', ')}`;
   const accept = acceptCommand('mass-deletion', affected, state);
   // Without a snapshot of the recovered secrets, the daemon would not notice if they were deleted again.
@@ -228,15 +228,15 @@ export function checkMassDeletions(state: ClusterState): readonly Problem[] {
   const steps = mightBeRestored
     ? `if the restore at ${formatTime(new Date(restore.taken_at))} has brought the secrets back, run ${accept}. If not, first ${recover}`
     : `to get the secrets back, ${recover}. After that, or if the deletion was intended, run ${accept}`;
-  const advice = `${explainUnknownPaths(losses)}${steps}. The last snapshot from before the deletion is kept until then`;
+  const advice = `${explainUnknownPaths(deletions)}${steps}. The last snapshot from before the deletion is kept until then`;
   return [
     toProblem('mass_deletion', { code: 'suspicious', message, advice, since }, { count: texts.length }),
   ];
 }
 
 /** Says how to get the paths of the engines that only have a UUID. The result is empty if there are none. */
-function explainUnknownPaths(losses: readonly Loss[]): string {
-  const unnamed = losses.filter(({ mount }) => !mount.endsWith('/'));
+function explainUnknownPaths(deletions: readonly MassDeletion[]): string {
+  const unnamed = deletions.filter(({ mount }) => !mount.endsWith('/'));
   const [oldest] = unnamed.map(({ name }) => name).sort();
   if (oldest === undefined) return '';
   return `the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine. To see its PATH, run "vault-snapshotd diff ${oldest} --keys -". Then, `;

@@ -47,7 +47,7 @@ async function startFixture(policy: string) {
   }
 
   /** Takes a snapshot, and returns the losses in the alert, in alphabetical order. */
-  async function findLosses(): Promise<readonly string[]> {
+  async function findMassDeletions(): Promise<readonly string[]> {
     await takeSnapshot();
     const { problems } = await call('list');
     const alert = problems.find(({ message }) => message.includes('mass deletion'))?.message ?? '';
@@ -82,7 +82,17 @@ async function startFixture(policy: string) {
     for (const token of tokens) await node.write('auth/token/revoke', { token });
   }
 
-  return { node, configure, call, takeSnapshot, findLosses, remove, writeSecrets, fillCubbyholes, revoke };
+  return {
+    node,
+    configure,
+    call,
+    takeSnapshot,
+    findMassDeletions,
+    remove,
+    writeSecrets,
+    fillCubbyholes,
+    revoke,
+  };
 }
 
 async function repeat(count: number, action: (index: number) => Promise<unknown>): Promise<void> {
@@ -122,7 +132,7 @@ describe.each([
   },
 ])('a daemon that $what', ({ policy, losses }) => {
   it('reports no mass deletion for cubbyholes, old versions, and engines that never had data', async () => {
-    const { node, takeSnapshot, findLosses, remove, writeSecrets, fillCubbyholes, revoke } =
+    const { node, takeSnapshot, findMassDeletions, remove, writeSecrets, fillCubbyholes, revoke } =
       await startFixture(policy);
     await node.write('sys/mounts/secret', KV_V2);
     await repeat(6, () => writeSecrets('secret/data', 10));
@@ -142,9 +152,9 @@ describe.each([
     await writeSecrets('secret/data', 10);
     for (const path of Object.keys(unused)) await remove(`sys/mounts/${path}`);
     await revoke(tokens.slice(1));
-    expect(await findLosses()).toEqual([]);
+    expect(await findMassDeletions()).toEqual([]);
     await revoke(tokens.slice(0, 1));
-    expect(await findLosses()).toEqual([]);
+    expect(await findMassDeletions()).toEqual([]);
 
     // The server has really removed 50 versions and 25 secrets in cubbyholes.
     const after = await takeSnapshot();
@@ -154,7 +164,7 @@ describe.each([
   });
 
   it('reports deleted secrets, destroyed secrets, and disabled engines with data', async () => {
-    const { node, takeSnapshot, findLosses, remove, writeSecrets } = await startFixture(policy);
+    const { node, takeSnapshot, findMassDeletions, remove, writeSecrets } = await startFixture(policy);
     for (const path of ['deleted', 'destroyed', 'small']) await node.write(`sys/mounts/${path}`, KV_V2);
     for (const type of ['pki', 'transit']) await node.write(`sys/mounts/${type}`, { type });
     await node.write('sys/mounts/plain', KV_V1);
@@ -172,7 +182,7 @@ describe.each([
     await repeat(10, (index) => node.write(`destroyed/destroy/${index}`, { versions: [1] }));
     await repeat(20, (index) => remove(`plain/${index}`));
     for (const path of ['small', 'pki', 'transit']) await remove(`sys/mounts/${path}`);
-    expect(await findLosses()).toEqual(losses);
+    expect(await findMassDeletions()).toEqual(losses);
   });
 });
 
@@ -197,7 +207,7 @@ describe('mass_deletion.ignore', () => {
   const IGNORE = { mass_deletion: { ignore: ['pr-*', 'team/tmp/'] } };
 
   it('leaves out matching engines, even if the pattern is newer than their last snapshot', async () => {
-    const { node, configure, call, takeSnapshot, findLosses, remove, writeSecrets } =
+    const { node, configure, call, takeSnapshot, findMassDeletions, remove, writeSecrets } =
       await startFixture(USUAL_POLICY);
     const paths = ['pr-12', 'team/tmp', 'team/shop'];
     for (const path of paths) {
@@ -214,11 +224,11 @@ describe('mass_deletion.ignore', () => {
     expect((await takeSnapshot()).log).not.toContain('engine_paths_unknown');
 
     for (const path of paths) await remove(`sys/mounts/${path}`);
-    expect(await findLosses()).toEqual(['team/shop/ lost 2 of 2 secrets']);
+    expect(await findMassDeletions()).toEqual(['team/shop/ lost 2 of 2 secrets']);
   });
 
   it('leaves out a matching engine that is disabled while a snapshot is being taken', async () => {
-    const { node, configure, takeSnapshot, findLosses, remove, writeSecrets } =
+    const { node, configure, takeSnapshot, findMassDeletions, remove, writeSecrets } =
       await startFixture(USUAL_POLICY);
     const proxy = await SnapshotProxy.forTest(node.address);
     await configure({ ...IGNORE, addr: proxy.address });
@@ -234,7 +244,7 @@ describe('mass_deletion.ignore', () => {
     hold.release();
     const { log } = await snapshot;
 
-    expect(await findLosses()).toEqual(['shop/ lost 2 of 2 secrets']);
+    expect(await findMassDeletions()).toEqual(['shop/ lost 2 of 2 secrets']);
     expect(log).not.toContain('engine_paths_unknown');
   });
 
@@ -262,7 +272,8 @@ describe('mass_deletion.ignore', () => {
     policy,
     losses,
   }) => {
-    const { node, configure, takeSnapshot, findLosses, remove, writeSecrets } = await startFixture(policy);
+    const { node, configure, takeSnapshot, findMassDeletions, remove, writeSecrets } =
+      await startFixture(policy);
     await configure(IGNORE);
     for (const namespace of ['pr-12', 'team', 'unused']) await node.write(`sys/namespaces/${namespace}`);
     await writeSecrets('team/cubbyhole', 20);
@@ -287,6 +298,6 @@ describe('mass_deletion.ignore', () => {
         return status === 404;
       });
     }
-    expect(await findLosses()).toEqual(losses);
+    expect(await findMassDeletions()).toEqual(losses);
   });
 });

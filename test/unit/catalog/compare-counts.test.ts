@@ -2,7 +2,11 @@
 // helpers below return the manifest of a Vault with a single engine.
 
 import { describe, expect, it } from 'vitest';
-import { describeLosses, findLosses, LossSchema } from '../../../src/catalog/mass-deletion/losses.ts';
+import {
+  describeMassDeletions,
+  findMassDeletions,
+  MassDeletionSchema,
+} from '../../../src/catalog/mass-deletion/compare-counts.ts';
 import type { EngineData } from '../../../src/snapshot/archive/engine-counter.ts';
 import type { Manifest } from '../../../src/snapshot/manifest.ts';
 import { parseRecord } from '../../../src/snapshot/record-fields.ts';
@@ -27,7 +31,7 @@ const mountedAt = (path: string, manifest: Manifest): Manifest => ({ ...manifest
 
 /** Returns the text of the alert, or an empty string if there is no mass deletion. */
 function describeAlert(earlier: Manifest, current: Manifest, ignored: readonly string[] = []): string {
-  return describeLosses(findLosses([earlier], current, ignored)).join();
+  return describeMassDeletions(findMassDeletions([earlier], current, ignored)).join();
 }
 
 describe('a mass deletion', () => {
@@ -70,28 +74,31 @@ describe('a mass deletion', () => {
 
   it('pins the latest snapshot that shows the loss, and the one with the most data', () => {
     const earlier = [15, 30, 50, 50, 40].map((secrets, age) => ({ ...kvV2(secrets), name: `age ${age}` }));
-    const losses = findLosses(earlier, kvV2(10), []);
+    const losses = findMassDeletions(earlier, kvV2(10), []);
     expect(losses).toEqual([
       { name: 'age 1', mount: UUID, before: 30, after: 10, unit: 'secrets' },
       { name: 'age 2', mount: UUID, before: 50, after: 10, unit: 'secrets' },
     ]);
-    expect(describeLosses(losses)).toEqual(['uuid lost 40 of 50 secrets']);
+    expect(describeMassDeletions(losses)).toEqual(['uuid lost 40 of 50 secrets']);
   });
 });
 
 it('does not mix storage entries with secrets in the description of a loss', () => {
-  const losses = [...findLosses([withEngine(50)], NO_RECORDS, []), ...findLosses([kvV1(40)], NO_RECORDS, [])];
-  expect(describeLosses(losses)).toEqual(['uuid lost 40 of 40 secrets']);
+  const losses = [
+    ...findMassDeletions([withEngine(50)], NO_RECORDS, []),
+    ...findMassDeletions([kvV1(40)], NO_RECORDS, []),
+  ];
+  expect(describeMassDeletions(losses)).toEqual(['uuid lost 40 of 40 secrets']);
 });
 
 it('describes a loss without a unit in storage entries', () => {
-  const loss = parseRecord(LossSchema, {
+  const loss = parseRecord(MassDeletionSchema, {
     name: EXAMPLE_MANIFEST.name,
     mount: 'secret/',
     before: 900,
     after: 30,
   });
-  expect(describeLosses([loss])).toEqual(['secret/ lost 870 of 900 storage entries']);
+  expect(describeMassDeletions([loss])).toEqual(['secret/ lost 870 of 900 storage entries']);
 });
 
 describe('mass_deletion.ignore', () => {
@@ -110,7 +117,7 @@ describe('mass_deletion.ignore', () => {
     ['pr-(', 'pr-12/', false],
     ['/', 'secret/', false],
   ])('with %s ignores %s: %s', (pattern, path, isIgnored) => {
-    const losses = findLosses([mountedAt(path, kvV2(40))], NO_RECORDS, ['other', pattern]);
+    const losses = findMassDeletions([mountedAt(path, kvV2(40))], NO_RECORDS, ['other', pattern]);
     expect(losses).toHaveLength(isIgnored ? 0 : 1);
   });
 

@@ -13,10 +13,10 @@ import { takenAt } from '../../snapshot/name.ts';
 import { Id, orNull } from '../../snapshot/record-fields.ts';
 
 /**
- * A *loss* records a mass deletion: a secrets engine has lost most of the data that it had in the snapshot
- * `name`. Retention keeps that snapshot until an operator accepts the loss.
+ * A secrets engine has lost most of the data that it had in the snapshot
+ * `name`. Retention keeps that snapshot until an operator accepts the deletion.
  */
-export const LossSchema = v.object({
+export const MassDeletionSchema = v.object({
   name: v.pipe(
     v.string(),
     v.check((name) => takenAt(name) !== undefined),
@@ -28,7 +28,7 @@ export const LossSchema = v.object({
   /** What `before` and `after` count. Version 2.0 can have stored null, which means storage entries. */
   unit: orNull(v.picklist(['secrets', 'entries'])),
 });
-export type Loss = Parsed<typeof LossSchema>;
+export type MassDeletion = Parsed<typeof MassDeletionSchema>;
 
 type Counts = Pick<Manifest, 'name' | 'records' | 'engines' | 'mounts'>;
 
@@ -59,12 +59,12 @@ const MIN_KV_V2_SECRETS = MIN_RECORDS / 2;
  * result has up to two entries for each engine, and each entry names a snapshot to keep: the latest snapshot
  * that still had the data, and the snapshot with the most data. `earlier` must be sorted latest first.
  */
-export function findLosses(
+export function findMassDeletions(
   earlier: readonly Counts[],
   current: Counts,
   ignoredEngines: readonly string[],
-): readonly Loss[] {
-  const losses: Loss[] = [];
+): readonly MassDeletion[] {
+  const deletions: MassDeletion[] = [];
   // A manifest only counts the first `MAX_MOUNTS` engines, so an engine can be absent although it still
   // exists.
   const isTruncated = Object.keys(current.records).length === MAX_MOUNTS;
@@ -73,18 +73,18 @@ export function findLosses(
     const engine = identifyEngine(uuid, [current, ...earlier]);
     if (engine.type === 'cubbyhole' || isIgnored(engine, ignoredEngines)) continue;
 
-    let latest: Loss | undefined;
-    let largest: Loss | undefined;
+    let latest: MassDeletion | undefined;
+    let largest: MassDeletion | undefined;
     for (const manifest of earlier) {
-      const loss = compareData(engine, manifest, current);
-      if (loss === undefined) continue;
-      latest ??= loss;
-      if (largest === undefined || loss.before > largest.before) largest = loss;
+      const deletion = compareData(engine, manifest, current);
+      if (deletion === undefined) continue;
+      latest ??= deletion;
+      if (largest === undefined || deletion.before > largest.before) largest = deletion;
     }
-    if (latest) losses.push(latest);
-    if (largest && largest !== latest) losses.push(largest);
+    if (latest) deletions.push(latest);
+    if (largest && largest !== latest) deletions.push(largest);
   }
-  return losses;
+  return deletions;
 }
 
 function identifyEngine(uuid: string, latestFirst: readonly Counts[]): Engine {
@@ -115,7 +115,7 @@ function matchesPath(pattern: string, path: string): boolean {
   return new RegExp(`^${escaped.join('[^/]*')}/`).test(path);
 }
 
-function compareData(engine: Engine, earlier: Counts, current: Counts): Loss | undefined {
+function compareData(engine: Engine, earlier: Counts, current: Counts): MassDeletion | undefined {
   const { uuid, type } = engine;
   const before = dataIn(earlier, uuid);
   const after = dataIn(current, uuid);
@@ -157,16 +157,16 @@ function labelOf({ uuid, paths }: Engine, pinned: Counts): string {
   return pinned.mounts[uuid] ?? paths[0] ?? uuid;
 }
 
-/** Describes each secrets engine once, largest loss first. */
-export function describeLosses(losses: readonly Loss[]): readonly string[] {
+/** Describes each secrets engine once, largest deletion first. */
+export function describeMassDeletions(deletions: readonly MassDeletion[]): readonly string[] {
   const descriptions: { readonly lost: number; readonly text: string }[] = [];
-  for (const [mount, lossesOfMount] of Map.groupBy(losses, (loss) => loss.mount)) {
-    // KV version 1 is only counted in secrets while `sys/mounts` can be read, so the losses of one engine can
+  for (const [mount, deletionsOfMount] of Map.groupBy(deletions, (deletion) => deletion.mount)) {
+    // KV version 1 is only counted in secrets while `sys/mounts` can be read, so the deletions of one engine can
     // have different units. Prefer the number of secrets, which means more to an operator.
-    const inSecrets = lossesOfMount.filter(({ unit }) => unit === 'secrets');
-    const described = inSecrets.length > 0 ? inSecrets : lossesOfMount;
-    const before = Math.max(...described.map((loss) => loss.before));
-    const lost = before - Math.min(...described.map((loss) => loss.after));
+    const inSecrets = deletionsOfMount.filter(({ unit }) => unit === 'secrets');
+    const described = inSecrets.length > 0 ? inSecrets : deletionsOfMount;
+    const before = Math.max(...described.map((deletion) => deletion.before));
+    const lost = before - Math.min(...described.map((deletion) => deletion.after));
     const total = inSecrets.length > 0 ? formatCount(before, 'secret') : countEntries(before);
     descriptions.push({ lost, text: `${mount} lost ${lost} of ${total}` });
   }

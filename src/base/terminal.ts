@@ -7,14 +7,14 @@ export interface TerminalControl {
   /** Shows or hides what is typed. Returns false if that is impossible. */
   setEcho(isOn: boolean): boolean;
   /** Returns the input that is still waiting in the terminal, such as the rest of a pasted text. */
-  readPendingInput(): string;
+  readBufferedInput(): string;
 }
 
 const STDIN = 0;
 
 export const systemTerminal: TerminalControl = {
   setEcho: (isOn) => runStty(isOn ? 'echo' : '-echo'),
-  readPendingInput() {
+  readBufferedInput() {
     // In this mode, the terminal passes on incomplete lines, and a read ends after 0.2 seconds without input.
     if (!runStty('-icanon', 'min', '0', 'time', '2')) return '';
     const buffer = Buffer.alloc(4096);

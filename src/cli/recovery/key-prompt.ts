@@ -84,8 +84,8 @@ async function askForKeySet(
 
     // Read the rest of what was pasted. Otherwise, the next question or the operator's shell would get those
     // keys.
-    const pendingKeys = splitIntoKeys(host.terminal.readPendingInput());
-    const extraKeys = pendingKeys.filter((key) => !findRejection(key, keys));
+    const bufferedKeys = splitIntoKeys(host.terminal.readBufferedInput());
+    const extraKeys = bufferedKeys.filter((key) => !findRejection(key, keys));
     const allKeys = [...keys, ...extraKeys];
     // The input is hidden, so without this warning, nobody would see that one key holder has pasted a whole
     // set of made-up keys.

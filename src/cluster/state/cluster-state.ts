@@ -178,12 +178,8 @@ const JobStateSchema = v.object({
   last_success: v.optional(v.record(v.string(), DateString)),
   /**
    * The destinations at which a run has started, but not succeeded yet. The start of a run adds a name, and
-   * a success removes it. So a failure needs no change here, not even if the process is killed. A name means
-   * one of two things, and only the loop knows which (see `ActiveRun.busyDestinations` in `loop.ts`):
-   *
-   * - The destination is busy: the run is still in progress there, so no other run of the job starts there.
-   * - The destination is waiting for a retry: the run has failed, and the next run starts after a backoff.
-   *   Removing the name ends that backoff.
+   * a success removes it. So a failure needs no change here, not even if the process is killed. Once its
+   * run has ended, a pending destination is retried after a backoff. Removing the name ends that backoff.
    */
   pending: v.array(v.string()),
 });

@@ -33,7 +33,7 @@ interface CacheEntry {
    */
   fetchedMs?: number;
   /** The request that is in progress, which all readers share. */
-  pending?: { readonly startedMs: number; readonly done: Promise<void> } | undefined;
+  fetching?: { readonly startedMs: number; readonly done: Promise<void> } | undefined;
 }
 
 /**
@@ -94,8 +94,8 @@ export class CachedSecret implements SecretSource {
     const entry = this.#entry;
     const nowMs = this.#options.clock.monotonicMs();
     const isDue = entry.fetchedMs === undefined || nowMs - entry.fetchedMs >= maxAgeMs;
-    if (isDue) entry.pending ??= { startedMs: nowMs, done: this.#fetch() };
-    await entry.pending?.done;
+    if (isDue) entry.fetching ??= { startedMs: nowMs, done: this.#fetch() };
+    await entry.fetching?.done;
   }
 
   /**
@@ -117,17 +117,17 @@ export class CachedSecret implements SecretSource {
     if (result.kind === 'refused') entry.value = undefined;
     entry.failure = result.kind === 'found' ? undefined : result;
     entry.fetchedMs = clock.monotonicMs();
-    entry.pending = undefined;
+    entry.fetching = undefined;
   }
 
   /** Waits for the request in progress, but only until `MAX_WAIT_MS` after its start. */
   async #waitBriefly(): Promise<void> {
-    const { pending } = this.#entry;
-    if (!pending) return;
+    const { fetching } = this.#entry;
+    if (!fetching) return;
     const { clock } = this.#options;
     const finished = new AbortController();
-    const remainingMs = pending.startedMs + MAX_WAIT_MS - clock.monotonicMs();
-    if (remainingMs > 0) await Promise.race([pending.done, waitFor(remainingMs, clock, finished.signal)]);
+    const remainingMs = fetching.startedMs + MAX_WAIT_MS - clock.monotonicMs();
+    if (remainingMs > 0) await Promise.race([fetching.done, waitFor(remainingMs, clock, finished.signal)]);
     finished.abort();
   }
 

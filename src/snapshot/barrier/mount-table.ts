@@ -87,7 +87,7 @@ export class MountTable {
   /** The paths of namespaces with their own seal. */
   readonly #sealedPaths = new Set<string>();
   /** The encrypted tables of the current namespace, by key. */
-  readonly #pendingTables = new Map<string, Buffer>();
+  readonly #unparsedTables = new Map<string, Buffer>();
   /** The size of all tables that were added in the current pass over the archive. */
   #totalBytes = 0;
 
@@ -100,13 +100,13 @@ export class MountTable {
     const value = Buffer.from(readValue(record));
     this.#totalBytes += key.length + value.length;
     if (this.#totalBytes > MAX_TABLE_BYTES) throw damagedArchiveError('its mount tables are too large');
-    this.#pendingTables.set(key, value);
+    this.#unparsedTables.set(key, value);
   }
 
   /** Decrypts the tables of one namespace, after the last of them was added. */
   open(barrier: Barrier): void {
-    const tables = [...this.#pendingTables].map(([key, value]) => ({ key, value, ...parseTableKey(key) }));
-    this.#pendingTables.clear();
+    const tables = [...this.#unparsedTables].map(([key, value]) => ({ key, value, ...parseTableKey(key) }));
+    this.#unparsedTables.clear();
 
     const namespace = tables[0]?.namespace ?? '';
     const path = this.namespaces.get(namespace);

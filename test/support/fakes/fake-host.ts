@@ -21,7 +21,7 @@ export class FakeHost implements Host {
   readonly operator = 'ada';
   readonly logger: string;
   readonly logSocket: string;
-  readonly terminal: TerminalControl = { setEcho: () => this.isStdinTerminal, readPendingInput: () => '' };
+  readonly terminal: TerminalControl = { setEcho: () => this.isStdinTerminal, readBufferedInput: () => '' };
   readonly isStdinTerminal: boolean;
   readonly isStdoutTerminal: boolean;
   readonly isStderrTerminal: boolean;

@@ -108,7 +108,7 @@ export async function repeatAnnouncement(
   const isDue = hasNewPeriodBegun(everyMs, lastCheckAt, now);
   const last = lastSnapshot(states);
   // While a snapshot is unfinished, nothing is repeated, because its run writes the new name to Vault.
-  if (!canary || !isDue || !last?.is_ours || isStillTrying(jobs)) return;
+  if (!canary || !isDue || !last?.counts_as_own || isStillTrying(jobs)) return;
   const secret = canarySibling(canary, 'latest');
   const repeat = async (requestSignal: AbortSignal) => {
     const { name, taken_at } = last;
@@ -152,7 +152,9 @@ export async function askLeader(
 ): Promise<ClusterState> {
   const { vault, canary, clock } = cluster;
   if (!canary || !vault) return withActivity(current, {});
-  const last = previous.destinations.find(({ is_own, last }) => is_own && last?.is_ours === false)?.last;
+  const last = previous.destinations.find(
+    ({ is_per_node, last }) => is_per_node && last?.counts_as_own === false,
+  )?.last;
   const activity = { triedAt: previous.leader_tried_at, last };
   const unchanged = withActivity(current, activity);
   if (!shouldReadCanary(withDueTimes(unchanged, cluster.destinations), previous.at, clock.now()))
@@ -170,7 +172,7 @@ export async function askLeader(
  */
 function withActivity(state: ClusterState, { triedAt, last }: LeaderActivity): ClusterState {
   const destinations = state.destinations.map((destination) =>
-    destination.is_own ? { ...destination, last } : destination,
+    destination.is_per_node ? { ...destination, last } : destination,
   );
   return { ...state, leader_tried_at: triedAt, destinations };
 }
@@ -207,6 +209,6 @@ function updateActivity(
   if (writtenMs > 0 && writtenAt > (triedAt ?? '')) triedAt = writtenAt;
   const latest = parseAnnouncement(announced);
   if (latest && latest.taken_at > (last?.taken_at ?? '') && !isInFuture(latest, now))
-    last = { ...latest, from: latest.taken_at, is_ours: false };
+    last = { ...latest, from: latest.taken_at, counts_as_own: false };
   return { triedAt, last };
 }

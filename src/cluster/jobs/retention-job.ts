@@ -33,7 +33,8 @@ export function retentionJob(cluster: Cluster): Job {
     // later than both the node's election as the leader and the job's last success.
     trigger: {
       dueAt({ name, last }, { last_success }, { leads_since = '' }) {
-        const isNew = last?.is_ours && last.from >= leads_since && last.from > (last_success?.[name] ?? '');
+        const isNew =
+          last?.counts_as_own && last.from >= leads_since && last.from > (last_success?.[name] ?? '');
         return isNew ? last.from : undefined;
       },
     },

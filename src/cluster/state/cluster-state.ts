@@ -8,15 +8,6 @@
 //   record each fact.
 // - `live-state.ts` holds the current state while jobs and a refresh change it at the same time.
 // - `state-file.ts` saves the state for the next process, through the JSON file in `saved-file.ts`.
-//
-// Three fields have similar names, but mean different things:
-//
-//   `is_own`         of a destination: the nodes cannot see each other's snapshots there, as on a local disk.
-//   `is_ours`        of a destination's `last` snapshot: this node counts as the one that took it. That is
-//                    so after an upload, but it is also assumed for a snapshot that a listing finds at an
-//                    `is_own` destination. The schedule and the alerts use this field.
-//   `is_own_upload`  of an entry in `snapshots`: this node has recorded the upload. It is never assumed.
-//                    If the catalog cannot be read, retention only deletes snapshots with this field.
 
 import * as v from 'valibot';
 import { DateString, FaultSchema, type Parsed } from '../../base/schema.ts';
@@ -76,10 +67,10 @@ const LastSnapshotSchema = v.object({
    */
   from: DateString,
   /**
-   * Whether this node has stored the snapshot. At a destination that is private to this node (`is_own`), that
-   * is also assumed for a snapshot that a listing finds.
+   * Whether this node has stored the snapshot. At a per-node destination, that is also assumed for a snapshot
+   * that a listing finds.
    */
-  is_ours: v.boolean(),
+  counts_as_own: v.boolean(),
 });
 export type LastSnapshot = Parsed<typeof LastSnapshotSchema>;
 
@@ -95,10 +86,10 @@ const DestinationStateSchema = v.object({
    */
   includes_deleted: v.optional(v.literal(true)),
   /**
-   * Whether the destination is private to this node, which means that the nodes cannot see each other's
-   * snapshots there. That is so if it is on this host's disk, or if it has the setting `write_only`.
+   * Whether the nodes cannot see each other's snapshots there. That is so if the destination is on this
+   * host's disk, or if it has the setting `write_only`.
    */
-  is_own: v.boolean(),
+  is_per_node: v.boolean(),
   /** When this installation first saw the destination. */
   since: DateString,
   /** When the last successful listing began. */
@@ -320,8 +311,8 @@ export function withLocations(
  * Starts a destination afresh at a new location. It only keeps which files are expected, and the last drill.
  */
 function toMovedDestination(destination: DestinationState, now: Time): DestinationState {
-  const { name, location, is_own, catalog, seen, missing, missing_since, last_drill } = destination;
-  const fresh = { name, location, is_own, snapshots: [], since: now, due_at: now, overdue_at: now };
+  const { name, location, is_per_node, catalog, seen, missing, missing_since, last_drill } = destination;
+  const fresh = { name, location, is_per_node, snapshots: [], since: now, due_at: now, overdue_at: now };
   return { ...fresh, catalog, seen, missing, missing_since, last_drill, moved_from: location };
 }
 

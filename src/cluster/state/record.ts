@@ -47,7 +47,7 @@ export function withUpload(destination: DestinationState, snapshot: StoredSnapsh
     // Limit the length of the list. With write-only credentials, no listing ever replaces it, so it would
     // grow forever.
     snapshots: [{ ...snapshot, is_own_upload: true as const }, ...otherSnapshots].slice(0, MAX_SNAPSHOTS),
-    last: { ...snapshot, from, is_ours: true },
+    last: { ...snapshot, from, counts_as_own: true },
     replaced_at: isLatestLost({ ...destination, snapshots: otherSnapshots }, new Date(from))
       ? from
       : destination.replaced_at,
@@ -194,7 +194,7 @@ function withLaterUploads(
 
 /** Returns the latest good snapshot, from which the schedule continues. */
 function findLast(
-  { last, is_own }: DestinationState,
+  { last, is_per_node }: DestinationState,
   snapshots: readonly StoredSnapshot[],
   role: ClusterState['role'],
   now: Date,
@@ -219,7 +219,7 @@ function findLast(
   // Third, the upload can seem to be earlier than the snapshot, if the node's clock is ahead of the
   // destination's clock. In all three cases, the schedule continues from `taken_at` instead.
   const from = stored_at > taken_at && !isCopy && !isAhead ? stored_at : taken_at;
-  return { ...latest, from, is_ours: is_own };
+  return { ...latest, from, counts_as_own: is_per_node };
 }
 
 export interface JobRun {

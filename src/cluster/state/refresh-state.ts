@@ -220,7 +220,7 @@ async function refreshDestination(
     kind: definition.kind,
     // A storage can only locate files, so locate a made-up file and remove its name again.
     location: storage.locate(joinKey(prefix, 'any')).replace(/[/#: ]*any$/, ''),
-    is_own: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
+    is_per_node: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
   };
   if (listing === undefined) return previous;
   if (listing === 'write-only') return withoutListing(previous);
@@ -250,7 +250,7 @@ function applyListingError(
 
 /** Whether the last listing is recent enough. */
 function isListingFresh(
-  { listed_at, is_outdated, failure, is_own, due_at, overdue_at }: DestinationState,
+  { listed_at, is_outdated, failure, is_per_node, due_at, overdue_at }: DestinationState,
   { role, leads_since = '' }: ClusterState,
   now: Date,
 ): boolean {
@@ -259,10 +259,10 @@ function isListingFresh(
   if (!listed_at || is_outdated || failure || listed_at < leads_since) return false;
   // While a snapshot is due, it can arrive at any time, so each refresh lists again. That is pointless for a
   // destination that is private to a standby, such as its disk, because no snapshot shows up there.
-  const isDue = due_at <= now.toISOString() && !(is_own && role === 'standby');
+  const isDue = due_at <= now.toISOString() && !(is_per_node && role === 'standby');
   // The grace period is usually half the interval, so this lists four times per interval.
   const graceMs = Date.parse(overdue_at) - Date.parse(due_at);
-  const maxAgeMs = role === 'standby' && !is_own ? MAX_STANDBY_LISTING_AGE_MS : MAX_LISTING_AGE_MS;
+  const maxAgeMs = role === 'standby' && !is_per_node ? MAX_STANDBY_LISTING_AGE_MS : MAX_LISTING_AGE_MS;
   const isOld = now.getTime() - Date.parse(listed_at) >= Math.min(maxAgeMs, graceMs / 2);
   return !isDue && !isOld;
 }

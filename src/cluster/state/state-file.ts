@@ -21,14 +21,27 @@ const FORMAT = 2;
  */
 const MAX_SAVED_SNAPSHOTS = 10_000;
 
-const SavedStateSchema = v.omit(ClusterStateSchema, [
-  'at',
-  'key',
-  'node',
-  'role',
-  'reason',
-  'leads_without_gap_since',
-]);
+/** The file keeps the names that version 2.0 gave to `is_per_node` and `counts_as_own`. */
+const SavedDestinationSchema = v.pipe(
+  v.looseObject({ is_own: v.boolean(), last: v.optional(v.looseObject({ is_ours: v.boolean() })) }),
+  v.transform(({ is_own, last, ...rest }): unknown => ({
+    ...rest,
+    is_per_node: is_own,
+    ...(last && { last: { ...last, counts_as_own: last.is_ours } }),
+  })),
+  ClusterStateSchema.entries.destinations.item,
+);
+
+function withSavedNames({ is_per_node, last, ...rest }: DestinationState) {
+  if (!last) return { ...rest, is_own: is_per_node };
+  const { counts_as_own, ...snapshot } = last;
+  return { ...rest, is_own: is_per_node, last: { ...snapshot, is_ours: counts_as_own } };
+}
+
+const SavedStateSchema = v.object({
+  ...v.omit(ClusterStateSchema, ['at', 'key', 'node', 'role', 'reason', 'leads_without_gap_since']).entries,
+  destinations: v.array(SavedDestinationSchema),
+});
 
 const StateFileSchema = v.variant('format', [
   v.object({
@@ -100,7 +113,7 @@ function toSavedState(fullState: ClusterState) {
     ...state,
     vault: savedVault,
     destinations: destinations.map(({ reachable_since: __, listed_at, ...destination }) => ({
-      ...destination,
+      ...withSavedNames(destination),
       // Save a constant instead of the real time. The next process only needs to know that a listing has ever
       // succeeded, because it lists the destination again in any case.
       ...(listed_at && { listed_at: toTime(0) }),

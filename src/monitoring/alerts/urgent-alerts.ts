@@ -66,6 +66,6 @@ function isAboutOverdueSnapshot({ topic, destination }: Alert, state: ClusterSta
   const wasStandby = state.role === 'unknown' && state.leads_since === undefined;
   return visibleDestinations(state)
     .filter(({ name }) => destination === undefined || name === destination)
-    .filter(({ is_own }) => !(is_own && wasStandby))
+    .filter(({ is_per_node }) => !(is_per_node && wasStandby))
     .some((affected) => isOverdue(affected, new Date(state.at)));
 }

@@ -125,7 +125,7 @@ export function acceptCommand(
   const { node, destinations } = state;
   const needsFlag = affected.length === 1 && destinations.length > 1;
   const destination = needsFlag ? ` --destination ${toShellWord(affected[0]!.name)}` : '';
-  const where = affected.some(({ is_own }) => is_own) ? ` on ${node}` : '';
+  const where = affected.some(({ is_per_node }) => is_per_node) ? ` on ${node}` : '';
   return `"vault-snapshotd accept ${what}${destination}"${where}`;
 }
 

@@ -8,9 +8,6 @@
 //
 // The canary is an optional secret in Vault that the leader's daemon writes at each attempt to take a
 // snapshot.
-//
-// Two fields of the state have similar names. A destination with `is_own` is one where the nodes cannot see
-// each other's snapshots, such as a local disk. A snapshot with `is_ours` was stored by this node.
 
 import { isOverdue, lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState, DestinationState, Time } from '../../cluster/state/cluster-state.ts';
@@ -50,7 +47,7 @@ export function isNodeProblem({ destinations }: ClusterState, { topic, destinati
     topic === 'mass_deletion'
       ? destinations.filter(hasMassDeletion)
       : destinations.filter(({ name }) => name === destination);
-  return affected.length > 0 && affected.every(({ is_own }) => is_own);
+  return affected.length > 0 && affected.every(({ is_per_node }) => is_per_node);
 }
 
 /** Whether the catalog of this destination records a mass deletion that nobody has accepted. */
@@ -75,7 +72,7 @@ export function reportsForCluster(state: ClusterState, now: Date): boolean {
 function isAnotherNodeLeader({ role, vault, destinations }: ClusterState): boolean {
   if (role === 'standby') return true;
   const isRoleUncertain = role === 'unknown' || vault.is_assumed === true;
-  return isRoleUncertain && lastSnapshot(destinations)?.is_ours === false;
+  return isRoleUncertain && lastSnapshot(destinations)?.counts_as_own === false;
 }
 
 /**
@@ -120,7 +117,7 @@ function hasWaitedForLeader(
   state: ClusterState,
   { outageEndedAt }: { readonly outageEndedAt?: Time | undefined } = {},
 ): boolean {
-  const { is_own, due_at, overdue_at, listed_at = '' } = destination;
+  const { is_per_node, due_at, overdue_at, listed_at = '' } = destination;
   const dueMs = Date.parse(due_at);
   const graceMs = Date.parse(overdue_at) - dueMs;
   const outageEndMs = outageEndedAt === undefined ? dueMs : Date.parse(outageEndedAt);
@@ -130,7 +127,7 @@ function hasWaitedForLeader(
   // The wait only counts as over if this node has looked for the snapshot after the end of the wait. For a
   // shared destination, that is the time of the last listing. This node cannot list the leader's local disk,
   // but reads the name of the latest snapshot there from the canary, at each refresh of the state.
-  const lastCheckedAt = is_own ? state.at : listed_at;
+  const lastCheckedAt = is_per_node ? state.at : listed_at;
   return waitEndMs <= Date.parse(lastCheckedAt);
 }
 
@@ -142,8 +139,8 @@ function hasWaitedForLeader(
  */
 export function visibleDestinations(state: ClusterState): readonly DestinationState[] {
   if (!isAnotherNodeLeader(state)) return state.destinations;
-  return state.destinations.filter(({ is_own, last }) => {
-    const isAnnouncedByLeader = state.role === 'standby' && last?.is_ours === false;
-    return !is_own || isAnnouncedByLeader;
+  return state.destinations.filter(({ is_per_node, last }) => {
+    const isAnnouncedByLeader = state.role === 'standby' && last?.counts_as_own === false;
+    return !is_per_node || isAnnouncedByLeader;
   });
 }

@@ -128,7 +128,7 @@ function knowsLatestSnapshot(
   // leader might have a newer snapshot on its own disk.
   const latest = lastSnapshot(visible);
   const isFromBeforeElection = latest !== undefined && latest.taken_at < leads_since;
-  return !(isFromBeforeElection && visible.every(({ is_own }) => is_own));
+  return !(isFromBeforeElection && visible.every(({ is_per_node }) => is_per_node));
 }
 
 /**

@@ -62,7 +62,7 @@ const FAILING = exampleState({
 });
 const STANDBY = exampleState({
   role: 'standby',
-  destinations: [exampleDestination('disk', { is_own: true, snapshots: [] })],
+  destinations: [exampleDestination('disk', { is_per_node: true, snapshots: [] })],
   jobs: {},
 });
 const HOSTILE = exampleState({

@@ -114,7 +114,7 @@ describe('the alerts', () => {
       'do not fire for an old snapshot in the local directory of a standby',
       {
         a: leader,
-        b: { states: [exampleState({ ...STANDBY, destinations: [{ ...OVERDUE, is_own: true }] })] },
+        b: { states: [exampleState({ ...STANDBY, destinations: [{ ...OVERDUE, is_per_node: true }] })] },
       },
       [],
     ],

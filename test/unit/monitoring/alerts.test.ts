@@ -174,7 +174,7 @@ const SEALED_STANDBY = {
   role: 'unknown',
 } as const;
 /** An overdue destination on this node's own disk, which no other node can see. */
-const OWN_DISK = exampleDestination('disk', { ...OVERDUE, is_own: true });
+const OWN_DISK = exampleDestination('disk', { ...OVERDUE, is_per_node: true });
 const DISK_FAILS = {
   ...HEALTHY,
   destinations: [OWN_DISK],
@@ -530,7 +530,7 @@ it.each<[string, Partial<ClusterState>]>([
     {
       destinations: [
         exampleDestination('disk', {
-          is_own: true,
+          is_per_node: true,
           catalog: exampleCatalog({ losses: LOSSES }),
         }),
       ],

@@ -61,7 +61,7 @@ describe('the metrics', () => {
   });
 
   it('omit values that a standby or watcher cannot know', () => {
-    const destinations = [exampleDestination('disk', { is_own: true })];
+    const destinations = [exampleDestination('disk', { is_per_node: true })];
     const namesFor = (role: 'standby' | 'watcher') =>
       samplesIn(renderMetrics([exampleState({ role, destinations, jobs: {} })], NOW)).map(
         (line) => line.split('{')[0],

@@ -1,5 +1,5 @@
 // Tests which problems are found in the state of a cluster, how they are summarized, and which node sends the
-// alert. `NOW` is 2026-03-30 at 12:00. A destination with `is_own` is one that other nodes cannot list, such
+// alert. `NOW` is 2026-03-30 at 12:00. A destination with `is_per_node` is one that other nodes cannot list, such
 // as the node's own disk.
 
 import { describe, expect, it } from 'vitest';
@@ -164,7 +164,7 @@ describe('the list of problems', () => {
       'no time of the latest snapshot if the disk of the last leader could have a newer one',
       {
         leads_since: ago(HOUR_MS),
-        destinations: [exampleDestination('disk', { ...OVERDUE, is_own: true })],
+        destinations: [exampleDestination('disk', { ...OVERDUE, is_per_node: true })],
         jobs: { snapshot: exampleJob({ failure: failure('vault_denied', 'vault: may not read it') }) },
       },
       ['failing snapshots: no new snapshot: may not read it'],
@@ -205,7 +205,7 @@ describe('the list of problems', () => {
         role: 'unknown',
         vault: { ...VAULT, failure: SEALED },
         destinations: [
-          exampleDestination('disk', { ...OVERDUE, is_own: true }),
+          exampleDestination('disk', { ...OVERDUE, is_per_node: true }),
           exampleDestination('s3', { snapshots: [exampleSnapshot(9, takenBy('b'))] }),
         ],
       },
@@ -216,7 +216,7 @@ describe('the list of problems', () => {
       {
         role: 'unknown',
         vault: { ...VAULT, failure: SEALED },
-        destinations: [exampleDestination('disk', { ...OVERDUE, is_own: true })],
+        destinations: [exampleDestination('disk', { ...OVERDUE, is_per_node: true })],
       },
       ['failing vault: no new snapshot since 2026-03-30 10:00:00Z: Vault on vault-1: sealed'],
     ],
@@ -226,7 +226,11 @@ describe('the list of problems', () => {
         role: 'unknown',
         vault: { ...VAULT, failure: SEALED },
         destinations: [
-          exampleDestination('disk', { ...OVERDUE, is_own: true, snapshots: [exampleSnapshot(HOUR_MS)] }),
+          exampleDestination('disk', {
+            ...OVERDUE,
+            is_per_node: true,
+            snapshots: [exampleSnapshot(HOUR_MS)],
+          }),
           exampleDestination('s3', { ...OVERDUE, snapshots: [exampleSnapshot(2 * HOUR_MS, takenBy('b'))] }),
         ],
       },
@@ -236,7 +240,7 @@ describe('the list of problems', () => {
       'the local directory of a new leader',
       {
         destinations: [
-          exampleDestination('disk', { ...OVERDUE, is_own: true }),
+          exampleDestination('disk', { ...OVERDUE, is_per_node: true }),
           exampleDestination('s3', { snapshots: [exampleSnapshot(MINUTE_MS, takenBy('b'))] }),
         ],
       },
@@ -246,7 +250,7 @@ describe('the list of problems', () => {
       'nothing about the local directory of a standby or its failed snapshots from before',
       {
         role: 'standby',
-        destinations: [exampleDestination('disk', { ...OVERDUE, is_own: true })],
+        destinations: [exampleDestination('disk', { ...OVERDUE, is_per_node: true })],
         jobs: { snapshot: exampleJob({ failure: ACCESS_DENIED, errors: { disk: ACCESS_DENIED } }) },
       },
       [],
@@ -271,7 +275,7 @@ describe('the list of problems', () => {
           exampleDestination('s3', {
             snapshots: [exampleSnapshot(3 * HOUR_MS)],
             listed_at: undefined,
-            is_own: true,
+            is_per_node: true,
           }),
         ],
         jobs: { snapshot: exampleJob({ errors: { s3: ACCESS_DENIED } }) },
@@ -606,13 +610,13 @@ describe('the summary', () => {
       'All good: latest snapshot 12 min old, 1 destination up to date',
     ],
     [
-      { role: 'standby', destinations: [exampleDestination('disk', { is_own: true })] },
+      { role: 'standby', destinations: [exampleDestination('disk', { is_per_node: true })] },
       'Waiting: only the leader can see the snapshots at disk',
     ],
     [
       {
         role: 'standby',
-        destinations: [exampleDestination('s3'), exampleDestination('disk', { is_own: true })],
+        destinations: [exampleDestination('s3'), exampleDestination('disk', { is_per_node: true })],
       },
       'All good: latest snapshot 12 min old, 1 destination up to date, only the leader can see the snapshots at disk',
     ],
@@ -656,10 +660,14 @@ describe('the summary', () => {
       { jobs: { retention: exampleJob({ errors: { disk: ACCESS_DENIED } }) } },
       ['attention', 'good'],
     ],
-    ['on the disk of the leader', { destinations: [exampleDestination('a', { is_own: true })] }, ['good']],
+    [
+      'on the disk of the leader',
+      { destinations: [exampleDestination('a', { is_per_node: true })] },
+      ['good'],
+    ],
     [
       'on the disk of a standby',
-      { role: 'standby', destinations: [exampleDestination('a', { ...OVERDUE, is_own: true })] },
+      { role: 'standby', destinations: [exampleDestination('a', { ...OVERDUE, is_per_node: true })] },
       ['standby'],
     ],
   ])('matches the table row of a destination that is %s', (_, changes, expected) => {
@@ -670,7 +678,7 @@ describe('the summary', () => {
 
   it('shows no next snapshot for the disk of a standby, because none is due there', () => {
     const destinations = [
-      exampleDestination('disk', { ...OVERDUE, is_own: true }),
+      exampleDestination('disk', { ...OVERDUE, is_per_node: true }),
       exampleDestination('bucket', OVERDUE),
     ];
     const rows = destinationRows(summarizeCluster(exampleState({ role: 'standby', destinations }), NOW));
@@ -707,7 +715,7 @@ describe('alerts from several nodes', () => {
       {
         role: 'standby',
         destinations: [
-          overdueBy('vault-1', { ...longOverdue, is_own: true }),
+          overdueBy('vault-1', { ...longOverdue, is_per_node: true }),
           overdueBy('b', { ...longOverdue, failure: ACCESS_DENIED }),
         ],
       },
@@ -769,7 +777,7 @@ describe('alerts from several nodes', () => {
 
   it('come from a standby if only its own disk shows a mass deletion', () => {
     const disk = exampleDestination('local', {
-      is_own: true,
+      is_per_node: true,
       catalog: exampleCatalog({ losses: lossesOf(HOUR_MS, 'secret/') }),
     });
     const isReported = (...destinations: readonly DestinationState[]) => {

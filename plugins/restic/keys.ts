@@ -31,7 +31,6 @@ type NewResticKey = Pick<ResticKey, 'userName' | 'hostName'> & { readonly passwo
  */
 const LOCK_WAIT_MS = 10_000;
 
-/** Lists and changes the keys of a repository. */
 export class ResticKeys {
   readonly #env: Environment;
 
@@ -95,7 +94,6 @@ export function nameIssuedKey(
   };
 }
 
-/** Whether Vault has issued this key. */
 export function isIssued({ userName, hostName }: ResticKey): boolean {
   return hostName === ISSUED_KEY_HOST_NAME && parseExpiryMs(userName) !== undefined;
 }

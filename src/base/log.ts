@@ -184,8 +184,8 @@ function toLogLine(json: string): LogLine {
 
 /**
  * Formats a line as `MESSAGE name=value …`. The message comes first and unchanged, so that searches for the
- * log lines of the Lucretius agent, which this program replaces, still work. The field `error` is omitted if
- * the message already contains it.
+ * log lines of the Lucretius agent still work. The field `error` is omitted if the message already contains
+ * it.
  */
 function renderText(message: string, fields: Readonly<Record<string, unknown>>): string {
   const words = Object.entries(fields)

@@ -31,7 +31,6 @@ export function toNote(subject: string | undefined, { code, message, advice: fix
   return { ...(subject && { subject }), code, message: fact, fix, ...(trace && { stack: trace }) };
 }
 
-/** Turns an error into a note about this destination. */
 export function toDestinationNote(destination: string, fault: Fault): Note {
   const { subject: _, ...note } = toNote(destination, fault);
   return { destination, ...note };

@@ -15,7 +15,6 @@ export type KeyPrefix = string & { readonly [brand]: 'KeyPrefix' };
 // out of every listing and deletion.
 const SEGMENT = /^[A-Za-z0-9_][A-Za-z0-9._=+@:-]*$/;
 
-/** Returns the text as an object key. Throws if the text is not a valid key. */
 export function objectKey(text: string): ObjectKey {
   if (isObjectKey(text)) return text;
   throw new SnapshotError('config_invalid', `not a valid object key: ${JSON.stringify(text)}`);
@@ -27,7 +26,6 @@ export function keyPrefix(text: string): KeyPrefix {
   return (withoutSlash === '' ? '' : `${objectKey(withoutSlash)}/`) as KeyPrefix;
 }
 
-/** Returns the key of the object with this name under the prefix. Throws if that is not a valid key. */
 export function joinKey(prefix: KeyPrefix, name: string): ObjectKey {
   return objectKey(`${prefix}${name}`);
 }
@@ -42,7 +40,6 @@ export function listedKey(prefix: KeyPrefix, name: string): ObjectKey | undefine
   return isInside && isObjectKey(name) ? name : undefined;
 }
 
-/** Returns the last segment of a key. */
 export function baseName(key: string): string {
   return key.slice(key.lastIndexOf('/') + 1);
 }

@@ -12,7 +12,6 @@ import { type Fields, isRecord } from './fields.ts';
  */
 export const JsonObject = v.custom<Fields>(isRecord);
 
-/** A whole number that is not negative. */
 export const Count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 
 /**
@@ -69,7 +68,6 @@ export function parse<Schema extends v.GenericSchema>(
   throw toError(field ? `"${field}" is missing or invalid` : 'has an unexpected format');
 }
 
-/** Returns the validated input, or undefined if the input is invalid. */
 export function tryParse<Schema extends v.GenericSchema>(
   schema: Schema,
   input: unknown,
@@ -86,9 +84,7 @@ export function parseJson(text: string): unknown {
 /** The properties through which a valibot schema contains other schemas. */
 interface NestedSchemas {
   readonly type: string;
-  /** The fields of an object. */
   readonly entries?: Readonly<Record<string, NestedSchemas>>;
-  /** The items of an array. */
   readonly item?: NestedSchemas;
   /** The schema inside `optional`, `nullable` and `nullish`. */
   readonly wrapped?: NestedSchemas;

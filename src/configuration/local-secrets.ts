@@ -40,7 +40,6 @@ export function credentialSecret(name: string, env: Environment): SecretSource {
   };
 }
 
-/** Whether this source is from `credentialSecret`. */
 export function isSystemdCredential({ origin }: SecretSource): boolean {
   return origin.startsWith('credential ');
 }

@@ -16,7 +16,6 @@ import { credentialSecret, environmentSecret, fileSecret } from './local-secrets
 import type { SecretStore } from './stores/contract.ts';
 import { SECRET_STORES } from './stores/secret-stores.ts';
 
-/** Where a secret is: in the configuration itself, in a file, a variable, a systemd credential or a store. */
 export type SecretReference = LocalReference | StoreReference;
 
 type LocalReference =

@@ -6,7 +6,6 @@ import { UntrustedFile } from '../base/users/trusted-file.ts';
 import { SnapshotError } from '../errors.ts';
 import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY } from './service.ts';
 
-/** Why a file is not trusted, and how to change that. */
 export interface Distrust {
   readonly path: string;
   /** The end of a sentence that begins with "because". */

@@ -1,12 +1,10 @@
 import { createHash } from 'node:crypto';
 
-/** The size and checksum of some data. */
 export interface Content {
   readonly bytes: number;
   readonly sha256: string;
 }
 
-/** Counts the bytes of a stream and computes their SHA-256. */
 export class StreamHash {
   readonly #hash = createHash('sha256');
   #bytes = 0;

@@ -43,7 +43,6 @@ export class Semaphore {
     this.#permits = permits;
   }
 
-  /** Runs `work` as soon as a permit is free, and releases the permit afterwards. */
   async run<Result>(signal: AbortSignal, work: () => Promise<Result>): Promise<Result> {
     const release = await this.take(signal);
     try {

@@ -4,7 +4,6 @@ import { backoffMs } from '../time/schedule.ts';
 import { HOUR_MS, MINUTE_MS } from '../units.ts';
 
 export interface RetryOptions {
-  /** Returns the time that is left for further attempts. */
   remainingMs(): number;
   onRetry?(error: SnapshotError, delayMs: number): void;
   /** Replaces the wait between two attempts. It must resolve after this time, or when the signal aborts. */
@@ -13,7 +12,6 @@ export interface RetryOptions {
 
 export const ONE_ATTEMPT: RetryOptions = { remainingMs: () => 0 };
 
-/** Returns options that allow retries for this long, counted from now. */
 export function retryFor(durationMs: number, clock: Clock): RetryOptions {
   const deadlineMs = clock.monotonicMs() + durationMs;
   return { remainingMs: () => deadlineMs - clock.monotonicMs() };

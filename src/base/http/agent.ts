@@ -13,7 +13,6 @@ type TlsOptions = Pick<ConnectionOptions, 'rejectUnauthorized' | 'secureContext'
  */
 export const IDLE_CONNECTION_MS = 4_000;
 
-/** How to connect to a server. */
 export interface HttpRoute {
   readonly tls?: TlsOptions;
   readonly proxy?: URL | undefined;
@@ -47,7 +46,6 @@ export function createAgent(
   return protocol === 'https:' ? new TlsAgent({ ...options, ...tls }) : new Agent(options);
 }
 
-/** Returns a replacement for the DNS lookup that always finds this address. */
 function resolveTo(address: string): LookupFunction {
   const family = isIP(address);
   return (_, { all }, callback) =>

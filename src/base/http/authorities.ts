@@ -39,10 +39,6 @@ export async function trustAuthorities(files: CaFiles): Promise<SecureContext> {
   }
 }
 
-/**
- * Returns how to connect to a URL: the proxy that the environment selects, and a TLS context that also trusts
- * the CAs in these files.
- */
 export async function createRoute(url: URL, env: Environment, caCertFiles: CaFiles): Promise<HttpRoute> {
   const secureContext = url.protocol === 'http:' ? undefined : await trustAuthorities(caCertFiles);
   return { tls: { secureContext }, proxy: proxyFor(url, env) };

@@ -1,6 +1,5 @@
 import { getSystemErrorMap } from 'node:util';
 
-/** A pattern for error codes, what those codes mean, and how to fix the problem. */
 type Meaning = readonly [codes: RegExp, message: string, advice?: string];
 
 /**
@@ -38,7 +37,6 @@ const MEANINGS: readonly Meaning[] = [
   [/^HPE_/, 'the server does not use HTTP', 'check the URL'],
 ];
 
-/** The code and the message of an error. */
 interface ConnectionError {
   readonly code: string;
   readonly text: string;

@@ -47,7 +47,6 @@ function isExempt(url: URL, noProxy: string): boolean {
     });
 }
 
-/** Whether the host is an IP address, and the entry is a CIDR range that contains it. */
 function isInRange(host: string, entry: string): boolean {
   const [, network = '', length = ''] = /^(.+)\/(\d{1,3})$/.exec(entry) ?? [];
   const version = isIP(host);

@@ -4,7 +4,6 @@
  */
 const MAX_TYPOS = 3;
 
-/** Returns the known word that a typo probably stands for, if there is one. */
 export function findNearestWord(written: string, knownWords: readonly string[]): string | undefined {
   const lowerCase = written.toLowerCase();
   const maxTypos = Math.max(1, Math.min(MAX_TYPOS, Math.floor(lowerCase.length / 3)));

@@ -43,7 +43,6 @@ export const systemClock: Clock = {
   },
 };
 
-/** Resolves when `ms` have passed on this clock, or when the signal aborts. */
 export function waitFor(ms: number, clock: Clock, signal: AbortSignal): Promise<void> {
   return clock.waitUntil(new Date(clock.now().getTime() + ms), signal);
 }
@@ -58,7 +57,6 @@ export async function pause(ms: number, signal: AbortSignal): Promise<void> {
 
 interface PollOptions {
   readonly clock?: Clock;
-  /** The pause between two attempts. */
   readonly everyMs: number;
   /** How long to keep polling. When this time is up, there is one last attempt. */
   readonly timeoutMs: number;

@@ -1,7 +1,6 @@
 import { Cron } from 'croner';
 import { DAY_MS } from '../units.ts';
 
-/** An interval or a cron expression. */
 export type ScheduleRule =
   | { readonly kind: 'interval'; readonly everyMs: number }
   | { readonly kind: 'cron'; readonly expression: string; readonly timezone: string };
@@ -9,7 +8,6 @@ export type ScheduleRule =
 /** Each expression is only parsed once, because every refresh of a cluster calculates several times from it. */
 const parsedRules = new WeakMap<ScheduleRule, Cron>();
 
-/** Returns the first time after `from` at which the schedule is due. */
 export function nextTime(rule: ScheduleRule, from: Date): Date {
   if (rule.kind === 'interval') return new Date(from.getTime() + rule.everyMs);
   const cron = parsedRules.get(rule) ?? parseCron(rule.expression, rule.timezone);

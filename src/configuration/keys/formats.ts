@@ -1,6 +1,5 @@
 // The formats of configuration values, such as `duration` or `path`. A format validates a value and converts
-// it into what the program uses. `parse/parse-block.ts` registers each of them by name with convict, the
-// library that validates the configuration.
+// it into what the program uses. `parse/parse-block.ts` registers each of them by name with convict.
 
 import { createPublicKey, type KeyObject } from 'node:crypto';
 import { Cron } from 'croner';
@@ -61,7 +60,7 @@ export function formatOf(definition: FormatDefinition): Format<unknown> {
 
 /**
  * Matches a placeholder such as `<bucket>` that the operator has not replaced. Placeholders come from the
- * command `init`, or from the sample configuration of the Lucretius agent, which this program replaces.
+ * command `init`, or from the sample configuration of the Lucretius agent.
  */
 const PLACEHOLDER = /<[a-z][^<]*$/i;
 /** Matches a placeholder for a secret. It must be the whole value, because a real secret can contain "<". */
@@ -84,7 +83,6 @@ export function readWithFormat<Value>(format: Format<Value>, written: unknown, o
 
 const text = stringMatching('a string', /^/);
 
-/** Returns the format of a single-line string that matches this pattern and passes `isValid`. */
 function stringMatching(rule: string, pattern: RegExp, isValid = (_: string) => true) {
   const isMatch = (written: unknown): written is string =>
     v.is(LineSchema, written) && pattern.test(written) && isValid(written);
@@ -228,7 +226,6 @@ const CanarySchema = v.strictObject({
   required: OPTIONAL_FLAG,
 });
 
-/** A KV secret that is updated before each snapshot and checked after a restore. */
 interface Canary {
   readonly mount: string;
   readonly path: string;
@@ -325,10 +322,7 @@ export const FORMATS = {
     'a version of the Azure Storage API such as "2023-11-03"',
     /^20\d\d-\d\d-\d\d$/,
   ),
-  /**
-   * The server for a drill, which is a test restore: the path of a binary to start, or the URL of a running
-   * server.
-   */
+  /** The server for a drill: the path of a binary to start, or the URL of a running server. */
   server: stringMatching(
     'the absolute path of a binary, or a URL such as "http://127.0.0.1:8200"',
     /^(\/|https?:\/\/[^@?#\s/]+(\/|$)|unix:\/\/\/.)/,

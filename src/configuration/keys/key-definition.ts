@@ -11,7 +11,6 @@ export interface KeyDefinition<Format extends FormatDefinition = FormatDefinitio
   readonly format: Format;
   /** The description for operators, in Markdown. */
   readonly doc: string;
-  /** The default value, or null if there is none. */
   readonly default: Default;
   readonly required?: boolean;
   /**
@@ -36,7 +35,6 @@ export interface KeyDefinition<Format extends FormatDefinition = FormatDefinitio
 /** Key definitions by name. A nested object is a group of keys, such as `tls`. */
 export type KeyDefinitions = { readonly [key: string]: KeyDefinition | KeyDefinitions };
 
-/** The type of the value that a format returns. */
 type ValueIn<Format> = Format extends FormatName
   ? ValueOf<Format>
   : Format extends ObjectSchema
@@ -123,7 +121,7 @@ export type AgentKeys = Readonly<Record<string, AgentKey>>;
 export interface DestinationKind<Keys extends KeyDefinitions = KeyDefinitions> {
   /**
    * The default name of such a destination, such as `local`, `aws`, `gcp` or `azure`. Log lines use it, too,
-   * as in the Lucretius agent, which this program replaces.
+   * as in the Lucretius agent.
    */
   readonly kind: string;
   /** The better-known name that the command `init` uses, such as `s3`, if it differs from `kind`. */

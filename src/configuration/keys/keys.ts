@@ -233,7 +233,6 @@ export const GENERAL_KEYS = {
   },
 } as const satisfies KeyDefinitions;
 
-/** The keys that every kind of destination has. */
 export const COMMON_DESTINATION_KEYS = {
   name: defineKey('name', 'Name in logs, metrics and commands. Default: the kind of destination.'),
   retain: defineKey('retain', 'Overrides the general `retain`.'),
@@ -254,5 +253,4 @@ export const COMMON_DESTINATION_KEYS = {
   ca_cert: defineKey('path', 'Overrides the general `ca_cert`.'),
 } as const satisfies KeyDefinitions;
 
-/** The validated values of the general keys. */
 export type GeneralSettings = Values<typeof GENERAL_KEYS>;

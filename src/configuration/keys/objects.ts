@@ -1,6 +1,6 @@
-// Parses an object inside a value, such as `canary` or the `options` of a destination. convict, the library
-// that validates the configuration, cannot describe such objects, because most of these values can also be
-// written as a string or a list. So each object has a strict valibot schema instead.
+// Parses an object inside a value, such as `canary` or the `options` of a destination. convict cannot
+// describe such objects, because most of these values can also be written as a string or a list. So each
+// object has a strict valibot schema instead.
 
 import * as v from 'valibot';
 import { type Fields, fieldOf } from '../../base/fields.ts';

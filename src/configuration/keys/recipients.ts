@@ -56,7 +56,6 @@ async function readKeys(path: string, source: SecretSource): Promise<readonly st
   throw new SnapshotError('config_invalid', `encrypt: ${path}: no public keys found`, { advice });
 }
 
-/** Returns the lines of a key file without comments. */
 export function parseKeyFile(text: string): readonly string[] {
   const lines = text.split('\n').map((line) => line.trim());
   return lines.filter((line) => line !== '' && !line.startsWith('#'));

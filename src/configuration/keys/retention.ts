@@ -19,8 +19,7 @@ const COUNT_RULES = ['last', 'hourly', 'daily', 'weekly', 'monthly', 'yearly'] a
  * if one of its rules is invalid.
  */
 export function parseRetention(written: unknown): RetentionPolicy | undefined {
-  // A number means "the last N". As in the Lucretius agent, which this program replaces, 0 or less keeps
-  // everything.
+  // A number means "the last N". As in the Lucretius agent, 0 or less keeps everything.
   if (typeof written === 'number' && Number.isSafeInteger(written))
     return { ...KEEP_ALL, last: Math.max(0, written) };
   if (!isRecord(written)) return undefined;

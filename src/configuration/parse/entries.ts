@@ -16,11 +16,10 @@ import {
 import { isRecord } from '../../base/fields.ts';
 import { SnapshotError } from '../../errors.ts';
 
-/** A key with its value and location. */
 export interface Entry {
   /**
-   * The key in lower case, because the keys of the Lucretius agent, which this program replaces, are not
-   * case-sensitive. For an item of a list, this is its index.
+   * The key in lower case, because the keys of the Lucretius agent are not case-sensitive. For an item of a
+   * list, this is its index.
    */
   readonly key: string;
   readonly file: string;
@@ -114,8 +113,8 @@ function explainSyntaxError({ code, message }: YAMLError, text: string, line: nu
 }
 
 /**
- * Resolves keys that are set more than once. As in the Lucretius agent, which this program replaces, the last
- * value wins, but two objects are merged.
+ * Resolves keys that are set more than once. As in the Lucretius agent, the last value wins, but two objects
+ * are merged.
  */
 function mergeDuplicates(entries: readonly Entry[]): readonly Entry[] {
   const entriesByKey = new Map<string, Entry>();

@@ -31,7 +31,6 @@ export interface Setting {
   readonly origin: Origin;
 }
 
-/** Where the value of a key comes from. */
 export type Origin =
   | { readonly kind: 'file'; readonly entry: Entry }
   | { readonly kind: 'variable'; readonly name: string }
@@ -57,7 +56,6 @@ for (const [name, format] of Object.entries<Format<unknown>>(FORMATS)) {
   });
 }
 
-/** Returns the valid settings of a block, and adds its errors and warnings to `diagnostics`. */
 export function parseBlock<const Keys extends KeyDefinitions>(
   block: Block<Keys>,
   env: Environment,
@@ -78,8 +76,8 @@ export function parseBlock<const Keys extends KeyDefinitions>(
     }
     const location = origin.kind === 'default' ? positionOf(entries[0]!) : describeOrigin(origin);
     const message = `${location}: ${fullKey}: ${problem}`;
-    // An invalid frequency must not prevent snapshots. As in the Lucretius agent, which this program
-    // replaces, the default applies instead.
+    // An invalid frequency must not prevent snapshots. As in the Lucretius agent, the default applies
+    // instead.
     if (key === 'frequency') {
       const fix = `correct it. Until then, the interval is ${definition.default ?? 'the general one'}, and retention is paused`;
       warnings.push({ code: 'config_invalid', message, fix, isInvalidFrequency: true });
@@ -109,7 +107,6 @@ function describeOrigin(origin: Origin): string {
   return origin.kind === 'variable' ? `environment, ${origin.name}` : 'default';
 }
 
-/** Whether a key would be valid with this value. */
 export function isValidValue(definition: KeyDefinition, value: unknown): boolean {
   const config = createConfig([{ key: 'key', definition, origin: { kind: 'default' } }], {});
   return validate(config.set('key', hideFromConvict(value))).size === 0;

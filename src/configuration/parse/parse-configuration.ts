@@ -38,7 +38,6 @@ interface DestinationEntry<Kind extends DestinationKind = DestinationKind> {
   readonly entry: Entry;
 }
 
-/** Parses the entries of one cluster, and adds errors and warnings to `diagnostics`. */
 export function parseConfiguration<Kind extends DestinationKind>(
   entries: readonly Entry[],
   kinds: readonly Kind[],

@@ -7,11 +7,8 @@ import { type Diagnostics, warnIgnored } from '../diagnostics.ts';
 import { type AgentKeys, flattenKeys, type KeyDefinitions } from '../keys/key-definition.ts';
 import { type Entry, positionOf } from './entries.ts';
 
-/** A block to parse: the top level of the configuration, or one destination. */
 export interface Block<Keys extends KeyDefinitions = KeyDefinitions> {
-  /** The definitions of the keys that this block can have. */
   readonly definitions: Keys;
-  /** How to translate the keys of other snapshot agents. */
   readonly agentKeys: AgentKeys;
   readonly entries: readonly Entry[];
   /** The prefix of keys in messages, such as `aws_storage[1].`. Empty at the top level. */
@@ -119,8 +116,8 @@ function* translate(
 }
 
 /**
- * Whether a value means that its key is not set: null or an empty string, as in the Lucretius agent that this
- * program replaces, or an empty list.
+ * Whether a value means that its key is not set: null or an empty string, as in the Lucretius agent, or an
+ * empty list.
  */
 export function isUnset(value: unknown): boolean {
   return value === null || value === '' || (Array.isArray(value) && value.length === 0);

@@ -100,7 +100,6 @@ async function getSecretValue(
   }
 }
 
-/** The parts of a signed request that we send. */
 interface SdkRequest {
   readonly method: string;
   readonly protocol: string;

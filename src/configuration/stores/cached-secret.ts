@@ -24,9 +24,7 @@ const RETRY_AFTER_MS = 5_000;
 const MAX_WAIT_MS = 2_000;
 
 interface CacheEntry {
-  /** The latest value from the store. */
   value?: Secret | undefined;
-  /** Why the latest request has failed, if it has. */
   failure?: FetchFailure | undefined;
   /**
    * When the latest request ended, on the monotonic clock. It is undefined until the first request has ended.
@@ -54,7 +52,6 @@ export interface CachedSecretOptions {
   readonly clock: Clock;
 }
 
-/** Why a secret could not be read from its store. */
 export interface SecretFailure {
   readonly error: SnapshotError;
   readonly isUsingCachedValue: boolean;

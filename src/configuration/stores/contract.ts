@@ -12,10 +12,8 @@ import type { Environment, Secret } from '../../base/secret.ts';
 export interface SecretStore<Required extends string = string, Optional extends string = string> {
   /** The key that selects this store in a reference, such as `aws_secretsmanager`. */
   readonly name: string;
-  /** The fields that a reference must have. */
   readonly required: readonly Required[];
   readonly optional: readonly Optional[];
-  /** The environment variables with the credentials for this store. */
   readonly credentialVariables: readonly string[];
   /** Returns the secret that a reference points to. It must not connect or load a library yet. */
   open(reference: ReferenceFields<Required, Optional>, context: StoreContext): RemoteSecret;
@@ -35,7 +33,6 @@ export interface StoreContext {
   readonly caCert: string | undefined;
 }
 
-/** One secret in a store. */
 export interface RemoteSecret {
   /** The name of the secret in messages. */
   readonly name: string;

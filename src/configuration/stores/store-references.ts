@@ -5,19 +5,16 @@ import { CachedSecret } from './cached-secret.ts';
 import type { RemoteSecret } from './contract.ts';
 import { fetchSecret, selectValue, toSecretError } from './fetch-secret.ts';
 
-/** The settings that all references of a cluster share. */
 interface SharedSettings {
   readonly proxyEnv: Environment;
   readonly clock: Clock;
 }
 
-/** The configuration key that contains a reference, and what applies to that key. */
 interface ReferenceSite {
   /** The configuration key, such as `aws_storage.secret_access_key`. */
   readonly key: string;
   /** The cluster's variables, including those from its environment files. */
   readonly env: Environment;
-  /** The value of the top-level key `ca_cert`. */
   readonly caCert: string | undefined;
   readonly isNeverCached: boolean;
 }

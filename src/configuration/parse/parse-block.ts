@@ -68,7 +68,10 @@ export function parseBlock<const Keys extends KeyDefinitions>(
 
   const settings = new Map<string, Setting>();
   let hasInvalidFrequency = false;
-  for (const { key, definition, origin, value, problem } of validateWithConvict(candidates, env)) {
+  for (const { key, definition, origin } of candidates) {
+    const variable = origin.kind === 'variable' ? origin.name : undefined;
+    const config = createConfig(definition, variable, env);
+    const { value, problem } = validate(config, origin.kind === 'file' ? origin.entry : undefined);
     const fullKey = `${prefix}${key}`;
     if (problem === undefined) {
       settings.set(key, { key, fullKey, definition, value, origin });
@@ -108,8 +111,7 @@ function describeOrigin(origin: Origin): string {
 }
 
 export function isValidValue(definition: KeyDefinition, value: unknown): boolean {
-  const config = createConfig([{ key: 'key', definition, origin: { kind: 'default' } }], {});
-  return validate(config.set('key', hideFromConvict(value))).size === 0;
+  return validate(createConfig(definition, undefined, {}), { value }).problem === undefined;
 }
 
 /** A key that has to be validated, because it is required or has a value. */
@@ -130,59 +132,6 @@ function findCandidates(block: Block, env: Environment, diagnostics: Diagnostics
   return candidates;
 }
 
-interface ValidatedKey extends Candidate {
-  /** The value from the file, the variable or the default, after the key's format has normalized it. */
-  readonly value: unknown;
-  /** Why the value is invalid, such as "must be a string". It is undefined for a valid value. */
-  readonly problem: string | undefined;
-}
-
-/**
- * Lets the library convict normalize and validate the value of each key. The arguments and the result are
- * plain data, so callers need to know none of these workarounds:
- *
- * | convict would                                    | so we                                         |
- * | ------------------------------------------------ | --------------------------------------------- |
- * | let a variable override the file, in `load`      | pass each value from the file to `set`        |
- * | take the dot in `tls.ca_cert` for a path         | rename the keys, in `propertyName`            |
- * | look into objects, and quote them in errors      | wrap objects and lists, in `hideFromConvict`  |
- * | quote invalid values, and read the process's env | turn that off, in `createConfig`              |
- * | report all problems in a single message          | split that message by key, in `validate`      |
- */
-function validateWithConvict(candidates: readonly Candidate[], env: Environment): readonly ValidatedKey[] {
-  const config = createConfig(candidates, env);
-  for (const { key, origin } of candidates)
-    if (origin.kind === 'file') config.set(propertyName(key), hideFromConvict(origin.entry.value));
-
-  const problems = validate(config);
-  const properties = config.getProperties();
-  return candidates.map((candidate) => {
-    const name = propertyName(candidate.key);
-    return { ...candidate, value: unhide(properties[name]), problem: problems.get(name) };
-  });
-}
-
-function createConfig(candidates: readonly Candidate[], env: Environment): convict.Config<Fields> {
-  const schema: Record<string, convict.SchemaObj> = {};
-  for (const { key, definition } of candidates)
-    schema[propertyName(key)] = {
-      format:
-        typeof definition.format === 'string' ? definition.format : validatorFor(formatOf(definition.format)),
-      default: definition.default,
-      env: findSetVariable(definition, env),
-      // `sensitive` keeps convict from appending the invalid value to its error. It is set for every key,
-      // because an operator might put a secret into the wrong key.
-      sensitive: true,
-    };
-  // Without these options, convict would read the environment and the arguments of the process.
-  return convict<Fields>(schema, { env, args: [] });
-}
-
-/** Returns the name of a key in convict's schema. It has no dots, which convict would take for a path. */
-function propertyName(key: string): string {
-  return key.replaceAll('.', '/');
-}
-
 /**
  * Returns the name of the first of the key's environment variables that is not empty. convict cannot make
  * that choice: it takes a single variable for each key, and would use it even if it is empty.
@@ -197,6 +146,40 @@ function chooseOrigin(entry: Entry | undefined, variable: string | undefined, is
   const isOverridden = !isListed && variable?.startsWith('AZURE_');
   if (entry && !isOverridden) return { kind: 'file', entry };
   return variable === undefined ? { kind: 'default' } : { kind: 'variable', name: variable };
+}
+
+/**
+ * Returns a schema for a single key. convict reports the problems of a whole schema in one message, but each of
+ * ours needs its own file and line.
+ */
+function createConfig(
+  { format, default: defaultValue }: KeyDefinition,
+  variable: string | undefined,
+  env: Environment,
+): convict.Config<Fields> {
+  const value = {
+    format: typeof format === 'string' ? format : validatorFor(formatOf(format)),
+    default: defaultValue,
+    env: variable,
+    // `sensitive` keeps convict from appending the invalid value to its error. It is set for every key,
+    // because an operator might put a secret into the wrong key.
+    sensitive: true,
+  };
+  // Without these options, convict would read the environment and the arguments of the process.
+  return convict<Fields>({ value }, { env, args: [] });
+}
+
+/** Returns the key's normalized value, or why it is invalid, such as "must be a string". */
+function validate(
+  config: convict.Config<Fields>,
+  written: Pick<Entry, 'value'> | undefined,
+): { readonly value?: unknown; readonly problem?: string } {
+  if (written) config.set('value', hideFromConvict(written.value));
+  try {
+    return { value: unhide(config.validate({ allowed: 'strict' }).getProperties().value) };
+  } catch (error) {
+    return { problem: String(fieldOf(error, 'message')).replace(/^value: /, '') };
+  }
 }
 
 /**
@@ -220,24 +203,4 @@ function validatorFor(format: Format<unknown>): (value: unknown) => void {
     if (value === null) throw new Error('missing');
     readWithFormat(format, unhide(value), openDummySecret);
   };
-}
-
-/**
- * Returns the problem of each invalid key. convict reports all of them in one error, as lines of
- * `KEY: PROBLEM`.
- */
-function validate(config: convict.Config<Fields>): ReadonlyMap<string, string> {
-  const problems = new Map<string, string>();
-  try {
-    config.validate({ allowed: 'strict' });
-  } catch (error) {
-    for (const line of String(fieldOf(error, 'message')).split('\n')) {
-      const [, key, problem] = /^([\w/]+): (.+)$/.exec(line) ?? [];
-      // A line in another format would be a bug. Throw instead of skipping the line, or an invalid value
-      // could pass as valid.
-      if (!key || !problem) throw new Error('convict cannot validate the configuration');
-      problems.set(key, problem);
-    }
-  }
-  return problems;
 }

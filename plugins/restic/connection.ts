@@ -37,7 +37,10 @@ export function readConnection({ fields = {} }: Struct): Connection {
  */
 function findRepositoryProblem(repository: string): string | undefined {
   if (/:\/\/[^/@]*:[^/]*@/.test(repository))
-    return 'must not contain a password, because Vault shows this setting: set RESTIC_REST_PASSWORD when you register the plugin';
+    return (
+      'must not contain a password, because Vault shows this setting: ' +
+      'set RESTIC_REST_PASSWORD when you register the plugin'
+    );
   if (/^(sftp:(\/\/)?([^@]*@)?)?-/.test(repository)) return 'must not begin with "-"';
   if (/^rclone:/.test(repository) && !/^rclone:\w[\w. -]*:[^:,]*$/.test(repository))
     return 'use a remote from the rclone configuration, without parameters';

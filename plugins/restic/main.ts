@@ -36,7 +36,8 @@ const HIDDEN_FROM_RESTIC = /^(VAULT_|BAO_|PLUGIN_|RESTIC_(REPOSITORY|PASSWORD))/
 async function main(env: NodeJS.ProcessEnv): Promise<void> {
   if (env.VAULT_DATABASE_PLUGIN !== MAGIC_COOKIE || env.PLUGIN_CLIENT_CERT === undefined) {
     console.error(
-      'This is a plugin for the database secrets engine. Register it in Vault or OpenBao instead of starting it: docs/restic-keys.md',
+      'This is a plugin for the database secrets engine. ' +
+        'Register it in Vault or OpenBao instead of starting it: docs/restic-keys.md',
     );
     process.exitCode = 1;
     return;

@@ -21,7 +21,8 @@ message Empty {}
 message Config { google.protobuf.Struct data = 1; bool verify_connection = 2; }
 message User { string username = 1; }
 message NewUserRequest {
-  UsernameConfig username_config = 1; string password = 2; google.protobuf.Timestamp expiration = 3; int32 credential_type = 6;
+  UsernameConfig username_config = 1; string password = 2;
+  google.protobuf.Timestamp expiration = 3; int32 credential_type = 6;
 }
 message UsernameConfig { string display_name = 1; string role_name = 2; }
 message UpdateUserRequest { string username = 1; ChangePassword password = 2; ChangeExpiration expiration = 3; }

@@ -34,7 +34,9 @@ export function credentialSecret(name: string, env: Environment): SecretSource {
     async read() {
       const { CREDENTIALS_DIRECTORY: directory } = env;
       if (directory) return readSecretFile(join(directory, name));
-      const advice = `add LoadCredential=${name}:/path/to/file to the systemd unit. In a shell, set CREDENTIALS_DIRECTORY to the file's directory`;
+      const advice =
+        `add LoadCredential=${name}:/path/to/file to the systemd unit. ` +
+        `In a shell, set CREDENTIALS_DIRECTORY to the file's directory`;
       throw unavailableError(`credential ${name}: CREDENTIALS_DIRECTORY is not set`, { advice });
     },
   };

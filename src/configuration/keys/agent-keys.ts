@@ -25,7 +25,8 @@ export const AGENT_KEYS: AgentKeys = {
   skip_ssl_verify: 'tls.skip_verify',
   file_encryption_pass: {
     refused:
-      'not supported, because every Vault host would have the password: set "encrypt" to a public key instead (docs/encryption.md)',
+      'not supported, because every Vault host would have the password: ' +
+      'set "encrypt" to a public key instead (docs/encryption.md)',
   },
   swift_storage: {
     refused: 'not supported: use "aws_storage", with the URL of Swift\'s S3 API as "s3_endpoint"',

@@ -201,7 +201,9 @@ const WebhookSchema = v.strictObject({
 });
 
 const webhook: Format<Webhook> = {
-  rule: `a URL, a reference to one, or {"url": …, "format": …, "headers": …, "secret": …} with the format ${WEBHOOK_FORMATS.join(', ')}`,
+  rule:
+    `a URL, a reference to one, or {"url": …, "format": …, "headers": …, "secret": …} ` +
+    `with the format ${WEBHOOK_FORMATS.join(', ')}`,
   isSecret: true,
   read(written, open) {
     const isUrl = !isRecord(written) || parseReference(written) !== undefined;

@@ -110,7 +110,8 @@ export const GENERAL_KEYS = {
   vault_auth_path: defineKey('mount', 'Mount path of the auth method. Default: its name.'),
   vault_auth_options: defineKey(
     AuthOptionsSchema,
-    'Options of the auth method. approle: `wrapped`. k8s: `jwt_path`. aws: `region`, `server_id`. gcp: `service_account`. azure: `resource`, `client_id`, and login parameters such as `vm_name`.',
+    'Options of the auth method. approle: `wrapped`. k8s: `jwt_path`. aws: `region`, `server_id`. ' +
+      'gcp: `service_account`. azure: `resource`, `client_id`, and login parameters such as `vm_name`.',
   ),
 
   frequency: defineKey('frequency', 'Snapshot interval, or a cron expression.', {
@@ -130,7 +131,9 @@ export const GENERAL_KEYS = {
   }),
   spool_path: defineKey(
     'path',
-    'Directory for temporary copies of snapshots. Default: the state directory. Other users must not have write access to it or its parent, so never use `/tmp`. Root has its own directory next to it.',
+    'Directory for temporary copies of snapshots. Default: the state directory. ' +
+      'Other users must not have write access to it or its parent, so never use `/tmp`. ' +
+      'Root has its own directory next to it.',
   ),
   cluster: {
     name: defineKey('text', 'Cluster name. Default in `clusters_dir`: the file name.'),
@@ -189,13 +192,15 @@ export const GENERAL_KEYS = {
 
   canary: defineKey(
     'canary',
-    'KV secret that is updated before each snapshot and checked after a restore. Also shows the standbys that the leader takes snapshots.',
+    'KV secret that is updated before each snapshot and checked after a restore. ' +
+      'Also shows the standbys that the leader takes snapshots.',
     { example: 'secret/check_timestamp' },
   ),
   mass_deletion: {
     ignore: defineKey(
       'texts',
-      'Paths of secrets engines that never count as a mass deletion, such as `pr-*`. Needs permission to read `sys/mounts`.',
+      'Paths of secrets engines that never count as a mass deletion, such as `pr-*`. ' +
+        'Needs permission to read `sys/mounts`.',
       { protects: true },
     ),
   },
@@ -209,12 +214,14 @@ export const GENERAL_KEYS = {
   drill: {
     server: defineKey(
       'server',
-      '`vault` or `bao` binary to start. Default: the one in `PATH`. Or the URL of an empty server that you start and isolate yourself.',
+      '`vault` or `bao` binary to start. Default: the one in `PATH`. ' +
+        'Or the URL of an empty server that you start and isolate yourself.',
     ),
     seal_file: defineKey('path', 'File with the `seal` stanza of the cluster. Required for auto-unseal.'),
     probe: defineKey(
       'servers',
-      'Addresses that your own isolated server must not be able to reach, in addition to `addr`. If `drill.server` is a URL, list at least one that is always up and is not a Vault node.',
+      'Addresses that your own isolated server must not be able to reach, in addition to `addr`. ' +
+        'If `drill.server` is a URL, list at least one that is always up and is not a Vault node.',
       {
         protects: true,
       },
@@ -227,7 +234,8 @@ export const GENERAL_KEYS = {
   recovery: {
     shares: defineKey(
       'references',
-      'The unseal or recovery keys, in files or a secret store. Only for recoveries: the daemon does not start with this key.',
+      'The unseal or recovery keys, in files or a secret store. ' +
+        'Only for recoveries: the daemon does not start with this key.',
       { isNeverCached: true },
     ),
   },
@@ -242,13 +250,15 @@ export const COMMON_DESTINATION_KEYS = {
   ),
   write_only: defineKey(
     'flag',
-    'The credentials can only write, so the daemon does not list, verify or delete snapshots there. Without this key, a denied listing is a problem.',
+    'The credentials can only write, so the daemon does not list, verify or delete snapshots there. ' +
+      'Without this key, a denied listing is a problem.',
     { default: false },
   ),
   frequency: defineKey('frequency', 'Overrides the general `frequency`.'),
   latest_alias: defineKey(
     'alias',
-    'Fixed name for an extra copy of the latest snapshot, for scripts. The name always ends with `.snap`, or with `.snap.age` if snapshots are encrypted.',
+    'Fixed name for an extra copy of the latest snapshot, for scripts. ' +
+      'The name always ends with `.snap`, or with `.snap.age` if snapshots are encrypted.',
   ),
   ca_cert: defineKey('path', 'Overrides the general `ca_cert`.'),
 } as const satisfies KeyDefinitions;

@@ -82,7 +82,9 @@ export function parseBlock<const Keys extends KeyDefinitions>(
     // An invalid frequency must not prevent snapshots. As in the Lucretius agent, the default applies
     // instead.
     if (key === 'frequency') {
-      const fix = `correct it. Until then, the interval is ${definition.default ?? 'the general one'}, and retention is paused`;
+      const fix =
+        `correct it. Until then, the interval is ${definition.default ?? 'the general one'}, ` +
+        `and retention is paused`;
       warnings.push({ code: 'config_invalid', message, fix, isInvalidFrequency: true });
       hasInvalidFrequency = true;
     } else {

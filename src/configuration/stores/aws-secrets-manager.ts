@@ -184,7 +184,8 @@ function explainError(error: unknown): FetchFailure | undefined {
       const identity = /^User: (arn:\S+) /.exec(message)?.[1] ?? 'the AWS identity of this host';
       return refused(
         'access denied',
-        `check "id", and allow secretsmanager:GetSecretValue for ${identity}. With your own KMS key, also allow kms:Decrypt`,
+        `check "id", and allow secretsmanager:GetSecretValue for ${identity}. ` +
+          `With your own KMS key, also allow kms:Decrypt`,
       );
     }
     case 'DecryptionFailure':
@@ -201,7 +202,8 @@ function explainError(error: unknown): FetchFailure | undefined {
     case 'CredentialsProviderError':
       return outage(
         'no AWS credentials found',
-        'give this host or pod an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. With "profile", check that profile',
+        'give this host or pod an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. ' +
+          'With "profile", check that profile',
       );
   }
   if (/^Region (is missing|not accepted)/.test(message))

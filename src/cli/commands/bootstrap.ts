@@ -7,7 +7,7 @@ import type { Snapshot } from '../../recovery/select/choose.ts';
 import { forEachCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
 import { runSidecarCommand } from '../recovery/bootstrap-sidecar.ts';
-import { withRecoveryBeforeKeys } from '../recovery/recovery.ts';
+import { withRecovery } from '../recovery/recovery.ts';
 import type { Result } from '../result.ts';
 
 /** Restores the latest snapshot into an empty server. If the command is killed, the next run continues. */
@@ -18,8 +18,8 @@ export async function run(context: CommandContext): Promise<Result | number> {
 
   return await forEachCluster(context, (loaded) =>
     withNewNodes(loaded, options, stop, (nodes) =>
-      withRecoveryBeforeKeys(loaded, context, 'continue', async (recovery, addTypedKeys) => {
-        const outcome = await bootstrapCluster(recovery, nodes, options, addTypedKeys);
+      withRecovery(loaded, context, 'continue', async (recovery) => {
+        const outcome = await bootstrapCluster(recovery, nodes, options);
         const result = describeOutcome(outcome, nodes.server.address);
         // With several clusters, their results are merged into one table, which has no room for each
         // cluster's next steps. So print those steps now.

@@ -9,9 +9,10 @@ import {
   readSnapshotContents,
   type SnapshotContents,
 } from '../../recovery/secrets/compare-snapshots.ts';
+import { getKeysToDecrypt } from '../../recovery/secrets/preflight.ts';
 import { listCanaryPaths } from '../../recovery/secrets/search/canary-paths.ts';
 import type { SnapshotSelector } from '../../recovery/select/candidates.ts';
-import type { ChoiceRules } from '../../recovery/select/choose.ts';
+import { type ChoiceRules, type Snapshot, withSnapshot } from '../../recovery/select/choose.ts';
 import { formatUnsealCommand } from '../../snapshot/barrier/sealed-namespaces.ts';
 import { loadSingleCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
@@ -28,20 +29,23 @@ const MAX_SUMMARY_LINES = 10;
 /** Shows what changed between two snapshots. */
 export async function run(context: CommandContext): Promise<Result> {
   const loaded = await loadConfigurationFor(context);
-  const oldSelector = parseSelector(context.args[0]);
-  const newSelector = parseSelector(context.args[1]);
-  const compare = async (recovery: Recovery): Promise<Result> => {
-    const read = (selector: SnapshotSelector) =>
-      withTemporaryKit(recovery, selector, (withKit) => readSnapshotContents(withKit, selector));
-    const before = await read(oldSelector);
-    const after = await read(newSelector);
+  const rules: ChoiceRules = { isReadOnly: true, isSpoolOptional: true };
+  const oldRules = { ...rules, ...parseSelector(context.args[0]) };
+  const newRules = { ...rules, ...parseSelector(context.args[1]) };
+  const compare = async (recovery: Recovery, oldSnapshot: Snapshot, newSnapshot: Snapshot) => {
+    const withKeys = await getKeysToDecrypt(recovery, oldSnapshot, newSnapshot);
+    const read = (snapshot: Snapshot) =>
+      withTemporaryKit(withKeys, snapshot, (withKit) => readSnapshotContents(withKit, snapshot));
+    const before = await read(oldSnapshot);
+    const after = await read(newSnapshot);
     const comparesWithLatest = context.args[1] === undefined;
     return describeDiff(before, after, listCanaryPaths(loaded.values.canary), comparesWithLatest);
   };
-  const snapshots = [oldSelector, newSelector].map(
-    (selector): ChoiceRules => ({ ...selector, isReadOnly: true }),
+  return await withRecovery(loaded, context, 'continue', (recovery) =>
+    withSnapshot(recovery, oldRules, (oldSnapshot) =>
+      withSnapshot(recovery, newRules, (newSnapshot) => compare(recovery, oldSnapshot, newSnapshot)),
+    ),
   );
-  return await withRecovery(loaded, context, compare, 'continue', { snapshots });
 }
 
 /**

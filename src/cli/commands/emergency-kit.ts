@@ -5,8 +5,8 @@ import { writeAuditLog } from '../../recovery/host-log.ts';
 import { makeKit } from '../../recovery/make-kit.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import { checkIsolatedServer, externalServerUrl } from '../../recovery/sandbox/sandbox.ts';
-import type { Snapshot } from '../../recovery/select/choose.ts';
-import { type AddTypedKeys, withSnapshotBeforeKeys } from '../../recovery/typed-keys.ts';
+import { type Snapshot, withSnapshot } from '../../recovery/select/choose.ts';
+import { getKeys, unlockSnapshot } from '../../recovery/unlock.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../../snapshot/archive/archive-contents.ts';
 import { formatKit } from '../../snapshot/barrier/emergency-kit.ts';
 import { loadSingleCluster } from '../clusters/clusters.ts';
@@ -14,7 +14,7 @@ import type { CommandContext } from '../context.ts';
 import { writeNewFile } from '../files/write-new-file.ts';
 import { describeDrillReport } from '../recovery/drill-report.ts';
 import { askOperator } from '../recovery/prompts.ts';
-import { withRecoveryBeforeKeys } from '../recovery/recovery.ts';
+import { withRecovery } from '../recovery/recovery.ts';
 import type { Result } from '../result.ts';
 
 /**
@@ -29,10 +29,10 @@ export async function run(context: CommandContext): Promise<Result> {
   await rm(file);
 
   const loaded = await loadSingleCluster(context);
-  return await withRecoveryBeforeKeys(loaded, context, 'ask', async (recovery, addTypedKeys) => {
+  return await withRecovery(loaded, context, 'ask', async (recovery) => {
     if (externalServerUrl(recovery))
       throw new SnapshotError('usage', 'drill.server: needs a binary, not a URL');
-    const { kit, keys } = await confirmAndMakeKit(recovery, addTypedKeys, context);
+    const { kit, keys } = await confirmAndMakeKit(recovery, context);
 
     const report = await drillSnapshot({ ...recovery, unseal: { keys, kits: [kit] } }, context.flags);
     const drillResult = describeDrillReport(report);
@@ -49,21 +49,18 @@ export async function run(context: CommandContext): Promise<Result> {
  * Asks the operator to confirm, asks for any recovery keys, and makes the kit. Returns the kit and those
  * keys.
  */
-async function confirmAndMakeKit(
-  recovery: Recovery,
-  addTypedKeys: AddTypedKeys | undefined,
-  context: CommandContext,
-) {
+async function confirmAndMakeKit(recovery: Recovery, context: CommandContext) {
   // Any existing kit is ignored, so that the snapshot is opened with its KMS.
   const withoutKits = { ...recovery, unseal: { ...recovery.unseal, kits: [] } };
-  return await withSnapshotBeforeKeys(withoutKits, addTypedKeys, context.flags, async (verified, unlock) => {
+  return await withSnapshot(withoutKits, context.flags, async (verified) => {
     await confirmKit(verified, recovery.loaded.name, context);
-    if (unlock) await checkIsolatedServer(withoutKits, verified);
+    if (recovery.askForKeys) await checkIsolatedServer(withoutKits, verified);
     writeAuditLog(`creates an emergency kit from ${verified.name}`, context.host);
 
-    const unlocked = (await unlock?.()) ?? { recovery: withoutKits, snapshot: verified };
-    recovery.print(`opening ${unlocked.snapshot.name} with the KMS`);
-    return { kit: await makeKit(unlocked.recovery, unlocked.snapshot), keys: unlocked.recovery.unseal.keys };
+    const withKeys = await getKeys(withoutKits, verified);
+    const snapshot = await unlockSnapshot(withKeys, verified);
+    recovery.print(`opening ${snapshot.name} with the KMS`);
+    return { kit: await makeKit(withKeys, snapshot), keys: withKeys.unseal.keys };
   });
 }
 

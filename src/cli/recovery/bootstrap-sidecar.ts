@@ -20,7 +20,7 @@ export async function runSidecarCommand(context: CommandContext, options: Bootst
     host,
     signal: context.stop,
     loadConfiguration: () => loadSingleCluster(unattended),
-    withRecovery: (configuration, work) => withRecovery(configuration, unattended, work),
+    withRecovery: (configuration, work) => withRecovery(configuration, unattended, 'continue', work),
     print: (line) => host.err(`${toOneLine(line)}\n`),
     printError: (error) => printError(error, host),
   });

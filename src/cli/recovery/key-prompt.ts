@@ -2,10 +2,9 @@
 // that open a snapshot. If it is known, the prompt ends by itself. Otherwise, an empty line ends it.
 
 import type { Secret } from '../../base/secret.ts';
-import { ignoreFailure, tryOrUndefined } from '../../errors.ts';
-import type { Recovery } from '../../recovery/recovery.ts';
-import { findCandidates } from '../../recovery/select/candidates.ts';
-import type { PreparedRecovery, Snapshot } from '../../recovery/select/choose.ts';
+import { toOneLine } from '../../base/text/one-line.ts';
+import { tryOrUndefined } from '../../errors.ts';
+import type { Snapshot } from '../../recovery/select/choose.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../../snapshot/archive/archive-contents.ts';
 import {
   decodeUnsealKey,
@@ -19,22 +18,20 @@ import { withHiddenInput } from './prompts.ts';
 import { splitIntoKeys } from './read-keys.ts';
 
 /**
- * Asks for the keys of the snapshots that the recovery has downloaded, and returns them with the keys that it
- * already has. If `keySetCount` is more than 1, asks for further sets, such as the keys from before a rekey.
+ * Asks for the keys of these snapshots, and returns them with the known keys. If `keySetCount` is more than
+ * 1, asks for further sets, such as the keys from before a rekey.
  */
 export async function askForKeys(
-  recovery: PreparedRecovery,
+  known: UnsealKeys,
+  [firstSnapshot, ...otherSnapshots]: readonly [Snapshot, ...Snapshot[]],
   keySetCount: number,
   context: CommandContext,
 ): Promise<UnsealKeys> {
-  const { unseal, prepared = [], print } = recovery;
-  const { kits } = unseal;
-  const keys = [...unseal.keys];
-  const [firstSnapshot, ...otherSnapshots] = prepared.map(({ snapshot }) => snapshot);
+  const print = (line: string) => context.host.err(`${toOneLine(line)}\n`);
+  const { kits } = known;
+  const keys = [...known.keys];
 
-  const threshold = firstSnapshot
-    ? thresholdOfArchive(firstSnapshot.summary, kits)
-    : await guessThreshold(recovery, context);
+  const threshold = thresholdOfArchive(firstSnapshot.summary, kits);
   // The keys from a file might be part of the set that people are about to type, or might be a different set.
   // So with such keys, the number of keys left to type is unknown, and an empty line ends the prompt.
   const hasKeysFromFile = keys.length > 0;
@@ -44,7 +41,7 @@ export async function askForKeys(
   // Ask for the further snapshot's keys, too.
   const canOpen = ({ summary }: Snapshot) => tryOrUndefined(() => openBarrier(summary, keys)) !== undefined;
   for (const snapshot of otherSnapshots) {
-    if (snapshot.seal?.type !== 'shamir' || !canOpen(firstSnapshot!) || canOpen(snapshot)) continue;
+    if (snapshot.seal?.type !== 'shamir' || !canOpen(firstSnapshot) || canOpen(snapshot)) continue;
     print(`${snapshot.name} needs other keys`);
     keys.push(...(await askForKeySet(context, thresholdOfArchive(snapshot.summary, kits))));
   }
@@ -121,20 +118,4 @@ function thresholdOfArchive(
 function thresholdOfKits(kits: readonly EmergencyKit[]): number | undefined {
   const thresholds = [...new Set(kits.map(({ seal_config }) => parseSeal(seal_config)?.threshold))];
   return thresholds.length === 1 ? thresholds[0] : undefined;
-}
-
-/**
- * Returns how many keys to ask for if the command has not chosen its snapshot yet. The number comes from the
- * emergency kits, or else from the latest snapshot's manifest. Returns undefined if it is unknown.
- */
-async function guessThreshold(recovery: Recovery, { flags }: CommandContext): Promise<number | undefined> {
-  const { unseal, signal } = recovery;
-  if (unseal.kits.length > 0) return thresholdOfKits(unseal.kits);
-  const readLatestManifest = async () => {
-    const { candidates } = await findCandidates({ ...recovery, print: () => undefined }, flags);
-    return (await candidates[0]?.readManifests(signal))?.manifest;
-  };
-  const manifest = await ignoreFailure(readLatestManifest(), signal);
-  // With auto-unseal, the manifest's threshold is 1, however many recovery keys are needed.
-  return (manifest?.seal_type === 'shamir' && manifest.seal_threshold) || undefined;
 }

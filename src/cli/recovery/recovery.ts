@@ -11,11 +11,7 @@ import { toOneLine } from '../../base/text/one-line.ts';
 import { openDestinations } from '../../cluster/open.ts';
 import { type ClusterConfiguration, findWorldReadableSecrets } from '../../configuration/load.ts';
 import { findStateDirectory } from '../../configuration/state-directory.ts';
-import { writeAuditLog } from '../../recovery/host-log.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
-import { checkKms } from '../../recovery/secrets/preflight.ts';
-import { type ChoiceRules, type Snapshot, withPreparedSnapshot } from '../../recovery/select/choose.ts';
-import type { AddTypedKeys } from '../../recovery/typed-keys.ts';
 import { processesOf } from '../../snapshot/leftover.ts';
 import { SpoolDirectory } from '../../snapshot/spool.ts';
 import type { DriverDefinition } from '../../storage/contract.ts';
@@ -25,49 +21,12 @@ import { askForKeys } from './key-prompt.ts';
 import { confirm } from './prompts.ts';
 import { readKeys, type WhenKeysAreMissing } from './read-keys.ts';
 
-/** What a command checks before anyone types a key, so that the key holders are not gathered in vain. */
-export interface Preflight {
-  /** The snapshots that the command opens first. They are downloaded and verified. */
-  readonly snapshots: readonly ChoiceRules[];
-  /**
-   * Runs the checks that need no snapshot. Returns the recovery with a connection to the running cluster,
-   * which helps to choose the snapshots.
-   */
-  begin?(recovery: Recovery): Promise<Recovery>;
-  /** Runs the checks that need a snapshot. It is called for each of `snapshots`. */
-  check?(recovery: Recovery, snapshot: Snapshot): Promise<unknown>;
-}
-
-/**
- * Opens the destinations, reads or asks for the unseal keys and emergency kits, and runs `recover`. If people
- * have to type keys, the checks in `preflight` run before the prompt. Without a terminal, `recover` might get
- * no keys at all.
- */
+/** Opens the destinations, reads the keys and emergency kits that are in files, and runs `recover`. */
 export async function withRecovery<Result>(
   loaded: ClusterConfiguration<DriverDefinition>,
   context: CommandContext,
-  recover: (recovery: Recovery) => Promise<Result>,
-  whenKeysAreMissing: WhenKeysAreMissing = 'ask',
-  preflight?: Preflight,
-): Promise<Result> {
-  return await withRecoveryBeforeKeys(loaded, context, whenKeysAreMissing, async (recovery, addTypedKeys) => {
-    if (addTypedKeys === undefined) return await recover(recovery);
-    const askAndRecover = async (checked: Recovery) => await recover(await addTypedKeys(checked));
-    if (preflight === undefined) return await askAndRecover(recovery);
-    const connected = (await preflight.begin?.(recovery)) ?? recovery;
-    return await withCheckedSnapshots(connected, preflight, askAndRecover);
-  });
-}
-
-/**
- * Works like `withRecovery`, but leaves it to `recover` whether and when to ask for the keys. `addTypedKeys`
- * is undefined if no keys have to be typed.
- */
-export async function withRecoveryBeforeKeys<Result>(
-  loaded: ClusterConfiguration<DriverDefinition>,
-  context: CommandContext,
   whenKeysAreMissing: WhenKeysAreMissing,
-  recover: (recovery: Recovery, addTypedKeys: AddTypedKeys | undefined) => Promise<Result>,
+  recover: (recovery: Recovery) => Promise<Result>,
 ): Promise<Result> {
   const { flags, host } = context;
   const { values } = loaded;
@@ -80,7 +39,9 @@ export async function withRecoveryBeforeKeys<Result>(
   const deleted = openDestinations({ ...loaded, destinations: versioned }, host, { isDeleted: true });
   try {
     const { unseal, keySetsToType } = await readKeys(context, whenKeysAreMissing, values.recovery.shares);
-    const recovery: Recovery = {
+    const ask: Recovery['askForKeys'] = (known, snapshots) =>
+      askForKeys(known, snapshots, keySetsToType, context);
+    return await recover({
       loaded,
       destinations,
       deleted,
@@ -91,13 +52,9 @@ export async function withRecoveryBeforeKeys<Result>(
       print: (line) => host.err(`${toOneLine(line)}\n`),
       onProgress: (bytes, total) => context.progress.update('all snapshots', bytes, total),
       unseal,
+      askForKeys: keySetsToType > 0 ? ask : undefined,
       confirm: host.isStdinTerminal && !flags.yes ? (question) => confirm(question, context) : undefined,
-    };
-    const addTypedKeys: AddTypedKeys = async (checked) => ({
-      ...checked,
-      unseal: await askForKeys(checked, keySetsToType, context),
     });
-    return await recover(recovery, keySetsToType === 0 ? undefined : addTypedKeys);
   } finally {
     for (const { storage } of [...destinations, ...deleted]) storage.close();
   }
@@ -114,25 +71,4 @@ async function printWarnings(
   const keyFiles = new Map(flags.keys?.map((file) => [file, ['unseal keys']]));
   const warnings = [...loaded.warnings, ...(await findWorldReadableSecrets(keyFiles, host.env))];
   for (const { code, message, fix } of warnings) if (code) host.err(`${message}: ${fix}\n`);
-}
-
-/**
- * Downloads and checks the preflight's snapshots one after the other, then runs `work`. This is recursive, so
- * that all of them stay in their temporary files until `work` has finished.
- */
-async function withCheckedSnapshots<Result>(
-  recovery: Recovery,
-  preflight: Preflight,
-  work: (recovery: Recovery) => Promise<Result>,
-): Promise<Result> {
-  const [rules, ...remaining] = preflight.snapshots;
-  if (rules === undefined) return await work(recovery);
-  return await withPreparedSnapshot(recovery, rules, async (prepared, snapshot) => {
-    await preflight.check?.(prepared, snapshot);
-    await checkKms(prepared, snapshot);
-    // Nothing may be decrypted while the host's log does not work. Writing this entry now reveals a broken
-    // log before people type their keys in vain.
-    writeAuditLog(`asks for the keys of ${snapshot.name}`, recovery.host);
-    return await withCheckedSnapshots(prepared, { ...preflight, snapshots: remaining }, work);
-  });
 }

@@ -20,7 +20,6 @@ import { thisHost } from '../../vault/leader.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { findCandidates } from '../select/candidates.ts';
-import type { AddTypedKeys } from '../typed-keys.ts';
 import { confirmFirstPeer, findPeerByHostname } from './peers.ts';
 import { progressFilePath } from './progress-file.ts';
 import {
@@ -77,13 +76,10 @@ export async function bootstrapCluster(
   recovery: Recovery,
   { url, server, peers }: NewNodes,
   options: BootstrapOptions,
-  addTypedKeys: AddTypedKeys | undefined,
 ): Promise<BootstrapOutcome> {
   const progressPath = progressFilePath(recovery.stateDirectory, url);
   const release = await lockRecovery(recovery, url);
-  return await bootstrapIfNeeded({ recovery, server, peers, progressPath, options, addTypedKeys }).finally(
-    release,
-  );
+  return await bootstrapIfNeeded({ recovery, server, peers, progressPath, options }).finally(release);
 }
 
 async function bootstrapIfNeeded(job: BootstrapJob): Promise<BootstrapOutcome> {
@@ -101,7 +97,7 @@ async function bootstrapIfNeeded(job: BootstrapJob): Promise<BootstrapOutcome> {
   }
 
   const result = await restoreSelected(
-    job.addTypedKeys ? { ...job, beforeRestore: () => requireStillEmpty(job) } : job,
+    recovery.askForKeys ? { ...job, beforeRestore: () => requireStillEmpty(job) } : job,
   );
   const reason = 'no snapshots found: initialize the server, unless another node has snapshots';
   return result ?? { state: 'nothing to do', reason };

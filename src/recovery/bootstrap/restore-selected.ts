@@ -9,8 +9,8 @@ import type { RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
 import { tryConnect } from '../sandbox/require-isolation.ts';
 import { type CandidateList, findCandidates, type SnapshotSelector } from '../select/candidates.ts';
-import type { ChoiceRules, Snapshot } from '../select/choose.ts';
-import { type AddTypedKeys, type Unlock, withSnapshotBeforeKeys } from '../typed-keys.ts';
+import { type ChoiceRules, type Snapshot, withSnapshot } from '../select/choose.ts';
+import { getKeys, unlockSnapshot } from '../unlock.ts';
 import {
   bootstrapServer,
   checkServer,
@@ -40,8 +40,6 @@ export interface BootstrapJob {
   /** The path of the file that exists while the bootstrap is incomplete. */
   readonly progressPath: string;
   readonly options: BootstrapOptions;
-  /** Asks the key holders for their keys. It is undefined if no keys have to be typed. */
-  readonly addTypedKeys?: AddTypedKeys | undefined;
   /**
    * A last check, which runs after the snapshot is downloaded and any unseal keys are typed. It throws if the
    * server must not be changed.
@@ -66,13 +64,21 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
   const rules = makeChoiceRules(job, candidateList);
   const startedMs = performance.now();
   let onlyNeedsUnsealing = false;
-  const restore = async (verified: Snapshot, unlock: Unlock | undefined): Promise<BootstrapResult> => {
-    const { recovery: recoveryWithKeys, snapshot } = await checkAndUnlock(job, verified, unlock);
+  const restore = async (verified: Snapshot): Promise<BootstrapResult> => {
+    await checkServer(server, verified, {
+      hasKit: recovery.unseal.kits.length > 0,
+      checkSoftware: makeProductCheck(verified, options),
+    });
+    if (!existsSync(progressPath)) await checkSourceCluster(job, verified);
+
+    const withKeys = await getKeys(recovery, verified);
+    const snapshot = await unlockSnapshot(withKeys, verified);
+    tryKeys(withKeys, snapshot);
     if (options.dryRun) return { state: 'would be restored', snapshot };
 
     await job.beforeRestore?.(snapshot);
     try {
-      await restoreAndUnseal({ ...job, recovery: recoveryWithKeys }, snapshot);
+      await restoreAndUnseal({ ...job, recovery: withKeys }, snapshot);
     } catch (error) {
       onlyNeedsUnsealing = hasCode(error, 'not_opened', 'wrong_unseal_keys');
       throw error;
@@ -81,7 +87,7 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
   };
 
   try {
-    return await withSnapshotBeforeKeys(recovery, job.addTypedKeys, rules, restore);
+    return await withSnapshot(recovery, rules, restore);
   } catch (thrown) {
     // Add the server's current state to every error, so that the operator knows whether it has the snapshot.
     const error = toExpectedError(thrown, recovery.signal);
@@ -117,27 +123,13 @@ function makeChoiceRules(
   };
 }
 
-/** Checks the server first, then asks for any unseal keys and tries them on the snapshot. Changes nothing. */
-async function checkAndUnlock(
-  job: BootstrapJob,
-  verified: Snapshot,
-  unlock: Unlock | undefined,
-): ReturnType<Unlock> {
-  const { recovery, server, progressPath, options } = job;
-  await checkServer(server, verified, {
-    hasKit: recovery.unseal.kits.length > 0,
-    checkSoftware: makeProductCheck(verified, options),
-  });
-  if (!existsSync(progressPath)) await checkSourceCluster(job, verified);
-
-  const unlocked = (await unlock?.()) ?? { recovery, snapshot: verified };
-  const { summary } = unlocked.snapshot;
-  const { keys } = unlocked.recovery.unseal;
+/**
+ * Throws if the keys are wrong, which would otherwise only be noticed after the restore. Too few keys are no
+ * error: the operator can unseal the server afterwards.
+ */
+function tryKeys({ unseal: { keys } }: Recovery, { summary }: Snapshot): void {
   const { type = 'shamir', threshold = 1 } = summary.seal ?? {};
-  // Try the keys now, because wrong keys would otherwise only be noticed after the restore. Too few keys are
-  // no error: the operator can unseal the server afterwards.
   if (type === 'shamir' && keys.length >= threshold) openBarrier(summary, keys);
-  return unlocked;
 }
 
 /** Returns a check that refuses a switch between Vault and OpenBao, unless `--product` asks for it. */

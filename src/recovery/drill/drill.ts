@@ -16,7 +16,7 @@ import type { Recovery } from '../recovery.ts';
 import { checkIsolatedServer, withOpenedSnapshot } from '../sandbox/sandbox.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
 import { type ChoiceRules, type Snapshot, withSnapshot } from '../select/choose.ts';
-import type { AddTypedKeys } from '../typed-keys.ts';
+import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';
 
@@ -58,16 +58,14 @@ class DrillProgress {
 
 /** Runs the drills of one cluster, and returns a report for each. */
 export async function drillCluster(
-  recoveryWithoutTypedKeys: Recovery,
+  beforeKeys: Recovery,
   options: DrillOptions,
-  addTypedKeys: AddTypedKeys | undefined,
 ): Promise<readonly DrillReport[]> {
-  const binary = options.rehearse;
-  let recovery = recoveryWithoutTypedKeys;
-  if (addTypedKeys) {
-    const failure = await checkBeforeKeys({ ...recovery, binary }, options);
-    if (failure) return [failure];
-    recovery = await addTypedKeys(recovery);
+  let recovery: Recovery = { ...beforeKeys, binary: options.rehearse };
+  if (recovery.askForKeys) {
+    const outcome = await checkBeforeKeys(recovery, options);
+    if ('failure' in outcome) return [outcome.failure];
+    recovery = await getKeys(recovery, outcome.snapshot);
   }
 
   const drillsEachDestination = options.all && recovery.destinations.length > 0;
@@ -78,33 +76,33 @@ export async function drillCluster(
   for (const destinations of groups) {
     const names = destinations.map(({ storage }) => storage.name);
     const deleted = recovery.deleted.filter(({ storage }) => names.includes(storage.name));
-    reports.push(await drillSnapshot({ ...recovery, destinations, deleted, binary }, options));
+    reports.push(await drillSnapshot({ ...recovery, destinations, deleted }, options));
   }
   return reports;
 }
 
 /**
  * Checks the snapshot and the isolated server before anyone types a key. If either is unusable, this records
- * a failed drill and returns its report. Otherwise, it returns undefined. The download is not reused: the
- * real drill downloads the snapshot again, so that it can measure how long a whole recovery takes.
+ * a failed drill and returns its report. The real drill downloads the snapshot again, so that it can measure
+ * how long a whole recovery takes.
  */
 async function checkBeforeKeys(
   recovery: Recovery,
   selector: SnapshotSelector,
-): Promise<DrillReport | undefined> {
+): Promise<{ readonly snapshot: Snapshot } | { readonly failure: DrillReport }> {
   const progress = new DrillProgress();
   // This check prints nothing, because the real drill prints which snapshots it skips.
-  const withoutKeys = { ...recovery, unseal: { keys: [], kits: [] }, print: () => undefined };
+  const quiet = { ...recovery, print: () => undefined };
   try {
-    await withSnapshot(withoutKeys, makeChoiceRules(selector, progress), async (snapshot) => {
+    return await withSnapshot(quiet, makeChoiceRules(selector, progress), async (snapshot) => {
       progress.snapshot = snapshot;
       await checkIsolatedServer(recovery, snapshot);
+      return { snapshot };
     });
-    return undefined;
   } catch (error) {
     progress.problems.push(describeFailure(error, recovery, progress.snapshot));
     if (progress.snapshot) progress.problems.push(...describeChoice(progress.snapshot));
-    return await recordDrill(recovery, selector, progress);
+    return { failure: await recordDrill(recovery, selector, progress) };
   }
 }
 
@@ -115,8 +113,8 @@ const NOT_IN_SNAPSHOT_REMINDER =
 export async function drillSnapshot(recovery: Recovery, selector: SnapshotSelector): Promise<DrillReport> {
   const progress = new DrillProgress();
   try {
-    progress.findings = await withSnapshot(recovery, makeChoiceRules(selector, progress), (snapshot) =>
-      restoreAndInspect(recovery, snapshot, progress),
+    progress.findings = await withSnapshot(recovery, makeChoiceRules(selector, progress), async (snapshot) =>
+      restoreAndInspect(recovery, await unlockSnapshot(recovery, snapshot), progress),
     );
   } catch (error) {
     progress.problems.push(describeFailure(error, recovery, progress.snapshot));

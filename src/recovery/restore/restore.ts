@@ -1,31 +1,10 @@
-// This folder rolls a running cluster back to a snapshot, which replaces all of its data. The order of the
-// steps in this file matters:
+// This folder rolls a running cluster back to a snapshot, which replaces all of its data. `restoreCluster`
+// has the order of the steps.
 //
-// 1. Download and verify the snapshot.
-// 2. Read the state of the running cluster, the "target" (target.ts), and check the "guards": the conditions
-//    under which a restore is allowed (guards.ts).
-// 3. Let the operator confirm the cluster's name.
-// 4. Save the cluster's current state in a "safety snapshot", which can undo the restore
-//    (safety-snapshot.ts), and make the remaining checks in the table below.
-// 5. Only then send the snapshot, and find out whether the cluster has applied it (replace.ts).
-// 6. Take a snapshot of the restored state. Its manifest is the record that the restore has happened.
-//
-// The order of the checks depends on whether people have to type unseal keys. Gathering those people can take
-// hours, so in that case, as many checks as possible come before the prompt. Each column below is one
-// function. If you add a check, add it to all three:
-//
-//   prepareWithoutTypedKeys    prepareWithTypedKeys               runDryRun
-//   -----------------------    -------------------------------    --------------------------
-//   take the safety snapshot   check the threshold                ask for any keys
-//   prove the same cluster     rule out a clone                   prove the same cluster
-//   check the threshold        ask for the keys                   check the threshold (warn)
-//   rule out a clone           take the safety snapshot           rule out a clone (warn)
-//                              prove the same cluster
-//                              check the threshold, if unstated
-//
-// The "threshold" is the number of unseal keys that open the snapshot. If it is lower than the cluster's, a
-// few key holders could have forged the snapshot. A "clone" is another cluster that was bootstrapped from a
-// snapshot of this cluster, so it has the same name, ID and keys.
+// - target.ts reads the state of the running cluster, and proves that the snapshot is from it.
+// - guards.ts has the conditions under which a restore is allowed.
+// - safety-snapshot.ts saves the cluster's current state, so that the restore can be undone.
+// - replace.ts sends the snapshot, and finds out whether the cluster has applied it.
 
 import { type Note, toNote } from '../../base/note.ts';
 import { literalSecret, type Secret } from '../../base/secret.ts';
@@ -41,8 +20,8 @@ import { confirmOrThrow, lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { confirmThreshold, type ThresholdRules } from '../secrets/threshold.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
-import type { Snapshot } from '../select/choose.ts';
-import { type AddTypedKeys, type Unlock, withSnapshotBeforeKeys } from '../typed-keys.ts';
+import { type Snapshot, withSnapshot } from '../select/choose.ts';
+import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { checkGuards, type Guard, requirePermissions } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';
 import { keepForAWeek, saveCurrentState } from './safety-snapshot.ts';
@@ -62,8 +41,6 @@ export interface RestoreOperator {
   readToken(): Promise<Secret>;
   /** Shows the plan, and throws unless the operator confirms it. */
   confirmPlan(plan: RestorePlan): Promise<void>;
-  /** Asks the key holders to type their unseal keys. It is undefined if no keys have to be typed. */
-  readonly addTypedKeys: AddTypedKeys | undefined;
 }
 
 /** Takes the regular snapshots before and after a restore, either through a daemon or in this process. */
@@ -130,124 +107,120 @@ interface RestoreJob extends RestoreRequest {
   readonly target: RestoreTarget;
 }
 
-/** A restore that has passed every check, so that its snapshot can be sent. */
-interface PreparedRestore {
-  /** The job, including any keys that were typed. */
-  readonly job: RestoreJob;
-  /** The manifest of the safety snapshot, or undefined with `--no-safety-snapshot`. */
-  readonly safetyManifest: Manifest | undefined;
-  /** Whether the cluster has got new unseal keys since the snapshot was taken. */
-  readonly wasRekeyed: boolean;
+/**
+ * Rolls the configured cluster back to the selected snapshot. A dry run makes the same checks, but only warns
+ * where a restore would ask, and stops before the first write.
+ */
+export async function restoreCluster(offline: Recovery, request: RestoreRequest): Promise<RestoreOutcome> {
+  const { options, operator } = request;
+  const isDryRun = options.dryRun === true;
+  const skipsSafetySnapshot = options.safetySnapshot === false;
+
+  // 1. Choose and verify the snapshot.
+  return await withRestoreJob(offline, request, async (jobBeforeKeys) => {
+    const { recovery, snapshot, target } = jobBeforeKeys;
+
+    // 2. Make the checks that need no keys.
+    const guards = checkGuards(snapshot, target, {
+      now: recovery.host.clock.now(),
+      maxLossMs: options.lose ?? DAY_MS,
+      skipsSafetySnapshot,
+      hasDestination: recovery.destinations.length > 0,
+    });
+    const plan = { snapshot, target, guards };
+    if (guards.some(({ error }) => error)) return { state: 'refused', plan };
+    await requirePermissions(target, { isDryRun, skipsSafetySnapshot }, recovery);
+
+    // Without the lock, two restores at the same time would both report success.
+    const { server, cluster } = target;
+    const release = isDryRun ? undefined : await lockRecovery(recovery, server.address, cluster.cluster_id);
+    try {
+      if (!isDryRun) await operator.confirmPlan(plan);
+      const statesThreshold = snapshot.summary.seal !== undefined;
+      if (statesThreshold) await confirmThreshold(recovery, snapshot, cluster, options);
+      const cloneEvidence = findCloneEvidence(snapshot, target);
+      if (cloneEvidence && !isDryRun) await confirmNotClone(recovery, cloneEvidence);
+
+      // 3. Get the keys.
+      const job = await unlockJob(jobBeforeKeys);
+
+      // 4. Make the other checks. The safety snapshot comes after the keys, so that it includes what clients
+      // write while people type.
+      if (!statesThreshold) await confirmThreshold(job.recovery, snapshot, cluster, options);
+      const safetyManifest = isDryRun || skipsSafetySnapshot ? undefined : await saveSafetySnapshot(job);
+      const { wasRekeyed } = await proveSameCluster(job, safetyManifest);
+      if (isDryRun) return describeDryRun(plan, cloneEvidence);
+
+      // 5. Write.
+      return await sendSnapshot(job, { safetySnapshotName: safetyManifest?.name, wasRekeyed });
+    } finally {
+      await release?.();
+    }
+  });
 }
 
-/** Rolls the configured cluster back to the selected snapshot. */
-export async function restoreCluster(offline: Recovery, request: RestoreRequest): Promise<RestoreOutcome> {
+/** Connects to the leader, chooses and verifies the snapshot, and reads the state of the cluster. */
+async function withRestoreJob(
+  offline: Recovery,
+  request: RestoreRequest,
+  work: (job: RestoreJob) => Promise<RestoreOutcome>,
+): Promise<RestoreOutcome> {
   const { loaded, signal } = offline;
-  const { options, operator } = request;
   const server = new RecoveryServer(await connectLeader(loaded.values, signal), signal);
   try {
-    const token = await operator.readToken();
+    const token = await request.operator.readToken();
     const live: Recovery['live'] = { server, ask: (call) => server.call({ ...call, token }) };
     // An emergency kit replaces a snapshot's KMS seal with Shamir keys. A running cluster keeps using its
     // KMS, so a restore ignores any kits.
     const recovery = { ...offline, live, unseal: { ...offline.unseal, kits: [] } };
-    const rules = { ...options, mustConfirmOutdated: true };
-    return await withSnapshotBeforeKeys(recovery, operator.addTypedKeys, rules, async (snapshot, unlock) => {
-      const target = await inspectTarget(server, token, recovery);
-      return await checkAndRestore({ ...request, recovery, snapshot, target }, unlock);
-    });
+    return await withSnapshot(
+      recovery,
+      { ...request.options, mustConfirmOutdated: true },
+      async (snapshot) => {
+        const target = await inspectTarget(server, token, recovery);
+        return await work({ ...request, recovery, snapshot, target });
+      },
+    );
   } finally {
     server.server.close();
   }
 }
 
-/** `unlock` asks the key holders to type their keys. It is undefined if no keys have to be typed. */
-async function checkAndRestore(job: RestoreJob, unlock: Unlock | undefined): Promise<RestoreOutcome> {
-  const { recovery, snapshot, target, options, operator } = job;
-  const isDryRun = options.dryRun === true;
-  const skipsSafetySnapshot = options.safetySnapshot === false;
-
-  const guards = checkGuards(snapshot, target, {
-    now: recovery.host.clock.now(),
-    maxLossMs: options.lose ?? DAY_MS,
-    skipsSafetySnapshot,
-    hasDestination: recovery.destinations.length > 0,
-  });
-  if (guards.some(({ error }) => error)) return { state: 'refused', plan: { snapshot, target, guards } };
-  // A missing permission normally shows when Vault denies a request. That is too late if key holders have
-  // typed their keys by then, and a dry run never sends most requests. So in these two cases, check in
-  // advance.
-  if (unlock || isDryRun) await requirePermissions(target, { isDryRun, skipsSafetySnapshot }, recovery);
-  if (isDryRun) return await runDryRun(job, unlock, guards);
-
-  // Without the lock, two restores at the same time would both report success.
-  const release = await lockRecovery(recovery, target.server.address, target.cluster.cluster_id);
-  try {
-    await operator.confirmPlan({ snapshot, target, guards });
-    const prepared = unlock ? await prepareWithTypedKeys(job, unlock) : await prepareWithoutTypedKeys(job);
-    return await sendSnapshot(prepared);
-  } finally {
-    await release();
-  }
-}
-
-/** Takes the safety snapshot and makes the last checks, if the keys come from files or there are no keys. */
-async function prepareWithoutTypedKeys(job: RestoreJob): Promise<PreparedRestore> {
-  const safetyManifest = await saveSafetySnapshot(job);
-  const { wasRekeyed } = await proveSameCluster(job, safetyManifest);
-  await checkThreshold(job);
-  await confirmNotClone(job);
-  return { job, safetyManifest, wasRekeyed };
-}
-
-/** Does the same as `prepareWithoutTypedKeys`, but in an order in which nobody types a key in vain. */
-async function prepareWithTypedKeys(jobWithoutKeys: RestoreJob, unlock: Unlock): Promise<PreparedRestore> {
-  await checkThreshold(jobWithoutKeys);
-  await confirmNotClone(jobWithoutKeys);
-
-  // Prompt for the unseal keys first, and take the safety snapshot afterwards. In the other order, the safety
-  // snapshot would lack everything that clients write while people type.
-  const job = await askForTypedKeys(jobWithoutKeys, unlock);
-  const safetyManifest = await saveSafetySnapshot(job);
-  const { wasRekeyed } = await proveSameCluster(job, safetyManifest);
-
-  // If the archive does not state its threshold, the number of typed keys counts as the threshold. The first
-  // check could not know that number yet, so repeat the check.
-  if (!job.snapshot.summary.seal) await checkThreshold(job);
-  return { job, safetyManifest, wasRekeyed };
-}
-
 const CLONE_ADVICE = 'check which nodes the snapshot is from: a clone has the same name and ID';
 
-/** Makes the last checks without a safety snapshot. Where a real restore would ask a question, this warns. */
-async function runDryRun(
-  jobBeforePrompt: RestoreJob,
-  unlock: Unlock | undefined,
-  guards: readonly Guard[],
-): Promise<RestoreOutcome> {
-  const job = unlock ? await askForTypedKeys(jobBeforePrompt, unlock) : jobBeforePrompt;
-  const { snapshot, target } = job;
-  await proveSameCluster(job, undefined);
-  await checkThreshold(job);
-  const cloneEvidence = findCloneEvidence(snapshot, target);
+/** The operator has already typed the cluster's name, but a clone has the same name. */
+async function confirmNotClone(recovery: Recovery, evidence: string): Promise<void> {
+  const advice = `${CLONE_ADVICE}. If it is from this cluster, run this in a terminal to confirm`;
+  const question = 'Is the snapshot from this cluster and not from a clone?';
+  await confirmOrThrow(recovery, new SnapshotError('refused', evidence, { advice }), question);
+}
 
-  const { cluster_name: name, cluster_id: id } = target.cluster;
+async function unlockJob(job: RestoreJob): Promise<RestoreJob> {
+  const { snapshot, target, options } = job;
+  // With auto-unseal, the KMS opens the snapshot, so nobody has to type a key.
+  if (target.cluster.seal_type !== 'shamir') return job;
+  // A restore needs the host's log, so find out now whether it works.
+  if (job.recovery.askForKeys && !options.dryRun)
+    writeAuditLog(`asks for the keys of ${snapshot.name}`, job.recovery.host);
+  const recovery = await getKeys(job.recovery, snapshot);
+  return { ...job, recovery, snapshot: await unlockSnapshot(recovery, snapshot) };
+}
+
+function describeDryRun(plan: RestorePlan, cloneEvidence: string | undefined): RestoreOutcome {
+  const { cluster_name: name, cluster_id: id } = plan.target.cluster;
   const clusterGuard: Guard = { name: 'cluster', finding: `${name || id}, same as the snapshot` };
   return {
     state: 'dry run',
-    plan: { snapshot, target, guards: [clusterGuard, ...guards] },
+    plan: { ...plan, guards: [clusterGuard, ...plan.guards] },
     problems: cloneEvidence ? [{ message: cloneEvidence, fix: CLONE_ADVICE }] : [],
   };
 }
 
-/** Asks the key holders to type their unseal keys, and returns a copy of the job that has those keys. */
-async function askForTypedKeys(job: RestoreJob, unlock: Unlock): Promise<RestoreJob> {
-  const { recovery, snapshot } = await unlock();
-  return { ...job, recovery, snapshot };
-}
-
 /** Replaces the cluster's data with the snapshot, and then takes a snapshot of the restored state. */
-async function sendSnapshot({ job, safetyManifest, wasRekeyed }: PreparedRestore): Promise<RestoreOutcome> {
+async function sendSnapshot(
+  job: RestoreJob,
+  { safetySnapshotName, wasRekeyed }: Pick<CompletedRestore, 'safetySnapshotName' | 'wasRekeyed'>,
+): Promise<RestoreOutcome> {
   const { recovery, snapshot, target, progress } = job;
   const { address } = target.server;
 
@@ -273,7 +246,6 @@ async function sendSnapshot({ job, safetyManifest, wasRekeyed }: PreparedRestore
 
   const durationMs = performance.now() - progress.startedMs;
   const isTokenRejected = (await checkOperatorToken(target)) === 'invalid';
-  const safetySnapshotName = safetyManifest?.name;
   return {
     state: 'restored',
     snapshot,
@@ -286,13 +258,8 @@ async function sendSnapshot({ job, safetyManifest, wasRekeyed }: PreparedRestore
   };
 }
 
-/**
- * Saves the cluster's current state, and returns the manifest of that snapshot. With `--no-safety-snapshot`,
- * this does nothing and returns undefined.
- */
-async function saveSafetySnapshot(job: RestoreJob): Promise<Manifest | undefined> {
-  const { recovery, snapshot, target, options, snapshotTaker } = job;
-  if (options.safetySnapshot === false) return undefined;
+async function saveSafetySnapshot(job: RestoreJob): Promise<Manifest> {
+  const { recovery, snapshot, target, snapshotTaker } = job;
   try {
     const { manifest } = await saveCurrentState(recovery, {
       source: snapshot,
@@ -315,21 +282,13 @@ async function saveSafetySnapshot(job: RestoreJob): Promise<Manifest | undefined
 async function proveSameCluster(
   job: RestoreJob,
   safetyManifest: Manifest | undefined,
-): Promise<Pick<PreparedRestore, 'wasRekeyed'>> {
+): Promise<Pick<CompletedRestore, 'wasRekeyed'>> {
   const { recovery, snapshot, target } = job;
   const currentFingerprint = safetyManifest
     ? (safetyManifest.seal_fingerprint ?? undefined)
     : await readCurrentFingerprint(job);
   const keyState = await requireSameCluster(recovery, snapshot, target.cluster, currentFingerprint);
   return { wasRekeyed: keyState === 'rekeyed' };
-}
-
-/**
- * Throws if the snapshot opens with fewer unseal keys than the cluster needs, unless the operator accepts
- * that. In a dry run, this only prints a warning.
- */
-async function checkThreshold({ recovery, snapshot, target, options }: RestoreJob): Promise<void> {
-  await confirmThreshold(recovery, snapshot, target.cluster, options);
 }
 
 /** Reads a new snapshot from the cluster without storing it, and returns its seal fingerprint. */
@@ -357,19 +316,6 @@ function explainSnapshotFailure(thrown: unknown, { cluster }: RestoreTarget, pre
   const message = `${prefix}${error.message}`;
   const suggestsKmsOutage = cluster.seal_type !== 'shamir' && error.code === 'archive_corrupt';
   return error.reworded(suggestsKmsOutage ? { message, advice: KMS_OUTAGE_ADVICE } : { message });
-}
-
-/**
- * Asks the operator for a confirmation if the snapshot might be from a clone of this cluster, and throws
- * without that confirmation. The operator has already typed the cluster's name, but a clone has the same
- * name.
- */
-async function confirmNotClone({ recovery, snapshot, target }: RestoreJob): Promise<void> {
-  const evidence = findCloneEvidence(snapshot, target);
-  if (evidence === undefined) return;
-  const advice = `${CLONE_ADVICE}. If it is from this cluster, run this in a terminal to confirm`;
-  const question = 'Is the snapshot from this cluster and not from a clone?';
-  await confirmOrThrow(recovery, new SnapshotError('refused', evidence, { advice }), question);
 }
 
 /** The snapshot after a restore is retried for a while, because the cluster might first hold an election. */

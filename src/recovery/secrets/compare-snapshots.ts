@@ -8,8 +8,8 @@ import { findSealedNamespace } from '../../snapshot/barrier/sealed-namespaces.ts
 import { fingerprintOf, SecretReader } from '../../snapshot/barrier/secret-reader.ts';
 import { writeAuditLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
-import type { SnapshotSelector } from '../select/candidates.ts';
-import { readRecords } from '../select/choose.ts';
+import { readRecords, type Snapshot } from '../select/choose.ts';
+import { unlockSnapshot } from '../unlock.ts';
 import { openAuthentic } from './read-secrets.ts';
 
 export type SnapshotContents = Awaited<ReturnType<typeof readSnapshotContents>>;
@@ -48,12 +48,12 @@ const ENTRY_OVERHEAD_BYTES = 150;
  * path. A policy then also counts as changed if the same text was saved again. A namespace with its own seal
  * has these limits even with the cluster's keys.
  */
-export async function readSnapshotContents(recovery: Recovery, selector: SnapshotSelector) {
+export async function readSnapshotContents(recovery: Recovery, verified: Snapshot) {
   const { unseal } = recovery;
   const hasKeys = unseal.keys.length > 0;
-  const { snapshot, reader } = await readRecords(recovery, { ...selector, isReadOnly: true }, (name) =>
-    createNameReader(recovery, name),
-  );
+  const reader = createNameReader(recovery, verified.name);
+  await readRecords(recovery, verified, reader);
+  const snapshot = await unlockSnapshot(recovery, verified);
   if (hasKeys) openAuthentic(snapshot, unseal.keys);
   const { items, roles, policies } = reader;
   const { mounts, namespaces, sealedNamespaces } = reader.secrets;

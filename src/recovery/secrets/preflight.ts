@@ -4,10 +4,12 @@
 import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { OnRecord } from '../../snapshot/archive/archive-contents.ts';
 import * as kv from '../../vault/kv.ts';
+import { writeAuditLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
 import { externalServerUrl, withEmptyServer } from '../sandbox/sandbox.ts';
 import { findCandidates } from '../select/candidates.ts';
-import { type ChoiceRules, readRecords, type Snapshot } from '../select/choose.ts';
+import { type ChoiceRules, readRecords, type Snapshot, withSnapshot } from '../select/choose.ts';
+import { getKeys } from '../unlock.ts';
 import type { RecoveryRequest } from './difference.ts';
 import { readEnabledMounts } from './engines/engine.ts';
 import { requireRawAccess } from './engines/engine-access.ts';
@@ -128,8 +130,21 @@ async function isTransit(recovery: Recovery, { snapshotName, uuid }: StoredEngin
     const [, name] = key.split(`logical/${uuid}/`);
     if (name !== undefined && !TRANSIT_RECORD.test(name)) hasOtherRecords = true;
   };
-  await readRecords(recovery, { snapshot: snapshotName }, () => ({ onRecord, finish: () => false }));
+  await withSnapshot(recovery, { snapshot: snapshotName, isSpoolOptional: true }, (snapshot) =>
+    readRecords(recovery, snapshot, { onRecord, finish: () => false }),
+  );
   return !hasOtherRecords;
+}
+
+/** Gets the keys for decrypting snapshots without a server. First tries out what that needs besides keys. */
+export async function getKeysToDecrypt(recovery: Recovery, ...snapshots: [Snapshot, ...Snapshot[]]) {
+  if (recovery.askForKeys)
+    for (const snapshot of snapshots) {
+      await checkKms(recovery, snapshot);
+      // Nothing may be decrypted while the host's log does not work.
+      writeAuditLog(`asks for the keys of ${snapshot.name}`, recovery.host);
+    }
+  return await getKeys(recovery, ...snapshots);
 }
 
 /**
@@ -137,7 +152,7 @@ async function isTransit(recovery: Recovery, { snapshotName, uuid }: StoredEngin
  * for an auto-unseal snapshot without an emergency kit, because only a server that reaches the KMS can open
  * it.
  */
-export async function checkKms(recovery: Recovery, { summary, manifest }: Snapshot): Promise<void> {
+async function checkKms(recovery: Recovery, { summary, manifest }: Snapshot): Promise<void> {
   const { seal, meta, product = manifest?.product } = summary;
   if (!seal || seal.type === 'shamir' || recovery.unseal.kits.length > 0 || externalServerUrl(recovery))
     return;

@@ -9,7 +9,8 @@ import { SecretReader, type StoredSecret } from '../../snapshot/barrier/secret-r
 import { writeAuditLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
 import { type Candidate, findCandidates } from '../select/candidates.ts';
-import { type ChoiceRules, fetchCandidate, readRecords, type Snapshot } from '../select/choose.ts';
+import { fetchCandidate, readRecords, type Snapshot } from '../select/choose.ts';
+import { unlockSnapshot } from '../unlock.ts';
 
 /** Secrets, transit keys and policies by their path, which includes the namespace. */
 type Secrets = ReadonlyMap<string, StoredSecret>;
@@ -20,12 +21,9 @@ export interface SnapshotSecrets {
   readonly secrets: Secrets;
 }
 
-/**
- * Reads the latest values at these paths from the selected snapshot. It verifies the whole snapshot, so the
- * values are safe to write to Vault.
- */
-export async function readSecrets(recovery: Recovery, paths: readonly string[], rules: ChoiceRules) {
-  const { snapshot, reader, clusterId } = await decryptSnapshot(recovery, paths, rules);
+/** Reads the latest values at these paths from a verified snapshot, so they are safe to write to Vault. */
+export async function readSecrets(recovery: Recovery, verified: Snapshot, paths: readonly string[]) {
+  const { snapshot, reader, clusterId } = await decryptSnapshot(recovery, verified, { paths });
   reader.requireReadable();
 
   for (const path of reader.folders)
@@ -42,15 +40,18 @@ export async function readSecrets(recovery: Recovery, paths: readonly string[], 
   return { snapshot, takenAt: snapshot.takenAt, clusterId, secrets };
 }
 
-/** Passes the selected snapshot to a reader for these paths, and throws unless the snapshot is authentic. */
-export async function decryptSnapshot(recovery: Recovery, paths: readonly string[], rules: ChoiceRules) {
+/** Passes the snapshot to a reader for the wanted paths, and throws unless the snapshot is authentic. */
+export async function decryptSnapshot(
+  recovery: Recovery,
+  verified: Snapshot,
+  wanted: { readonly paths: readonly string[]; readonly engine?: string },
+) {
   const { unseal, host } = recovery;
-  const createReader = (name: string) => {
-    const action = paths.length > 0 ? `reads ${paths.join(', ')} from` : 'tests unseal keys on';
-    writeAuditLog(`${action} ${name}`, host);
-    return new SecretReader({ unseal, paths });
-  };
-  const { snapshot, reader } = await readRecords(recovery, rules, createReader);
+  const action = wanted.paths.length > 0 ? `reads ${wanted.paths.join(', ')} from` : 'tests unseal keys on';
+  writeAuditLog(`${action} ${verified.name}`, host);
+  const reader = new SecretReader({ unseal, ...wanted });
+  await readRecords(recovery, verified, reader);
+  const snapshot = await unlockSnapshot(recovery, verified);
   const clusterId = openAuthentic(snapshot, unseal.keys).readClusterId(snapshot.summary);
   return { snapshot, reader, clusterId };
 }

@@ -91,17 +91,18 @@ export async function findScope(
   };
 }
 
-/** Finds the items in the snapshots, and compares them with the cluster. This writes nothing to Vault. */
+/** Finds the items in this snapshot or an older one, and compares them with the cluster. Writes nothing. */
 export async function findDifferences(
   recovery: Recovery,
   live: LiveCluster,
+  snapshot: Snapshot,
   { deleted, items, engines }: RecoveryScope,
   rules: ChoiceRules,
   sources: SourceCheck,
 ): Promise<readonly Difference[]> {
   const itemDifferences =
-    items.length > 0 ? await searchSnapshots(recovery, live, items, rules, sources) : [];
-  const engineDifferences = await findEngines(recovery, live, engines, rules, sources);
+    items.length > 0 ? await searchSnapshots(recovery, live, snapshot, items, rules, sources) : [];
+  const engineDifferences = await findEngines(recovery, live, snapshot, engines, rules, sources);
   return [...deleted, ...itemDifferences, ...engineDifferences];
 }
 

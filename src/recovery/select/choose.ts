@@ -15,9 +15,9 @@
 // - `missing-copies.ts` selects the snapshots that the `copy` command copies to a destination.
 
 import { formatTime } from '../../base/units.ts';
-import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import { hasCode, ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
 import { type ArchiveSummary, verifyArchive } from '../../snapshot/archive/archive.ts';
-import { type EmergencyKit, replaceKms } from '../../snapshot/barrier/emergency-kit.ts';
+import type { EmergencyKit } from '../../snapshot/barrier/emergency-kit.ts';
 import type { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
 import { openArchive } from '../../snapshot/encryption.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
@@ -36,7 +36,7 @@ import {
 import { findNewerElsewhere } from './newer-elsewhere.ts';
 import { requireProvenDamage } from './proven-damage.ts';
 import { findSkipped, type SkippedSnapshot } from './usable.ts';
-import { findForgedSums, findSignOfClone, findSignOfReplay } from './warning-signs.ts';
+import { findSignOfClone, findSignOfReplay } from './warning-signs.ts';
 
 /**
  * Which snapshot a command wants, and how it deals with a snapshot that is damaged or doubtful. There are
@@ -82,12 +82,8 @@ export interface ChoiceRules extends SnapshotSelector {
 
   /** Reports a copy of a snapshot that cannot be used. It is called before the next copy is read. */
   readonly onFault?: (candidate: Candidate, fault: SnapshotError) => void;
-  /**
-   * If this is set, the snapshot is not written to a temporary file. Instead, a reader receives its records
-   * during the download. If the download from one destination fails, the next destination gets a new reader.
-   * Commands do not set this themselves, but call `readRecords`.
-   */
-  readonly openReader?: (name: string) => RecordReader;
+  /** Whether the command also works without a temporary file. Each `read` then downloads the snapshot. */
+  readonly isSpoolOptional?: boolean;
 }
 
 /**
@@ -114,74 +110,22 @@ export interface Snapshot extends Pick<Candidate, 'name' | 'destination'>, Manif
   read(signal: AbortSignal): AsyncIterable<Uint8Array>;
   /** The snapshots that are newer than this snapshot, and why they are not used. */
   readonly skipped: readonly SkippedSnapshot[];
+  /** What a sign of a forgery leads to. Some signs only show once there are keys. */
+  readonly forgeryCheck: 'skip' | 'warn' | 'ask';
   /** The evidence that this might be an old snapshot under a new name, if there is any. */
   readonly doubt?: SnapshotError | undefined;
 }
 
-/** A snapshot that is already downloaded, and the selector (`--snapshot`, `--before`) that has chosen it. */
-interface PreparedSnapshot {
-  readonly selector: SnapshotSelector;
-  readonly snapshot: Snapshot;
-}
-
-/**
- * A recovery that can carry snapshots that were downloaded and verified before the operator typed the unseal
- * keys. Most functions pass it on as a plain `Recovery`, whose type does not show `prepared`. So to change a
- * recovery, always copy it with `{ ...recovery }`. If `prepared` gets lost, the snapshot is chosen and
- * downloaded again, and a newer snapshot than the checked one could be used.
- */
-export interface PreparedRecovery extends Recovery {
-  /**
-   * The snapshots that `withSnapshot` reuses if it gets the same `--snapshot` and `--before` again. An entry
-   * is only valid during the callback that has received its snapshot, because the temporary file is removed
-   * afterwards.
-   */
-  readonly prepared?: readonly PreparedSnapshot[];
-}
-
-/**
- * Chooses and verifies a snapshot before the operator is prompted for unseal keys. `work` gets a copy of
- * `recovery` that remembers this snapshot. If `work` then asks `withSnapshot` for the same snapshot, it is
- * not downloaded again.
- */
-export async function withPreparedSnapshot<Result>(
-  recovery: PreparedRecovery,
-  rules: ChoiceRules,
-  work: (recovery: PreparedRecovery, snapshot: Snapshot) => Promise<Result>,
-): Promise<Result> {
-  let hasStarted = false;
-  const startWork = (snapshot: Snapshot) => {
-    hasStarted = true;
-    const prepared = [...(recovery.prepared ?? []), { selector: rules, snapshot }];
-    return work({ ...recovery, prepared }, snapshot);
-  };
-  // Choose the snapshot without unseal keys and without emergency kits. A kit can only be checked with its
-  // recovery keys, which have not been typed yet.
-  const withoutKeys = { ...recovery, unseal: { keys: [], kits: [] } };
-  return await withSnapshot(withoutKeys, rules, startWork).catch(async (error: unknown) => {
-    if (hasStarted || !hasCode(error, 'spool_failed')) throw error;
-    // No temporary file can be written, but secrets can be read without such a file. So verify the snapshot
-    // without keeping it. It is downloaded a second time when its secrets are read.
-    return await withSnapshot(withoutKeys, { ...rules, openReader: () => IGNORE_RECORDS }, startWork);
-  });
-}
-
-const IGNORE_RECORDS: RecordReader = { onRecord: () => undefined, finish: () => false };
-
 /**
  * Chooses a snapshot, reads it from the first destination with an intact copy, and passes it to `work`.
- * Removes the snapshot's temporary file when `work` has finished.
+ * The snapshot can only be read until `work` has finished. This uses no unseal keys: see `../unlock.ts`.
  */
 export async function withSnapshot<Result>(
-  recovery: PreparedRecovery,
+  recovery: Recovery,
   rules: ChoiceRules,
   work: (snapshot: Snapshot) => Promise<Result>,
 ): Promise<Result> {
   const { print, spools } = recovery;
-  // Reuse the snapshot if it was already chosen and verified before the operator typed the unseal keys.
-  const prepared = recovery.prepared?.find(({ selector }) => isSameSelector(selector, rules));
-  if (prepared) return await work(await finishPrepared(prepared.snapshot, recovery, rules));
-
   const survey = await surveyCandidates(recovery, rules);
   const faults: SnapshotError[] = [];
   for (const candidate of survey.candidates) {
@@ -193,15 +137,15 @@ export async function withSnapshot<Result>(
       requireProvenDamage(candidate, survey, recovery.loaded.values.cluster.id);
     }
 
-    const spool = rules.openReader ? undefined : await spools.open();
+    const spool = await (rules.isSpoolOptional ? ignoreCodes(spools.open(), 'spool_failed') : spools.open());
     try {
       const outcome = await tryCandidate(candidate, spool, recovery, rules);
       if (outcome instanceof SnapshotError) {
         faults.push(outcome);
         continue;
       }
-      const doubt = await confirmIfDoubtful(outcome, survey, recovery, rules);
-      return await work({ ...applyEmergencyKit(outcome, recovery), skipped: survey.skipped, doubt });
+      const snapshot = { ...outcome, skipped: survey.skipped, forgeryCheck: forgeryCheckOf(outcome, rules) };
+      return await work({ ...snapshot, doubt: await confirmIfDoubtful(snapshot, survey, recovery, rules) });
     } finally {
       // A failure to remove the temporary file is only printed, so that it does not hide the result of
       // `work`.
@@ -245,11 +189,14 @@ async function tryCandidate(
   candidate: Candidate,
   spool: Spool | undefined,
   recovery: Recovery,
-  { openReader, onFault }: ChoiceRules,
+  { isSpoolOptional, onFault }: ChoiceRules,
 ): Promise<Snapshot | SnapshotError> {
-  const reader = openReader?.(candidate.name);
   try {
-    return await fetchCandidate(candidate, recovery, { reader, spool });
+    return await fetchCandidate(candidate, recovery, { spool }).catch(async (error: unknown) => {
+      if (!isSpoolOptional || !hasCode(error, 'spool_failed')) throw error;
+      if (spool) await ignoreCodes(spool.remove(), 'spool_failed');
+      return await fetchCandidate(candidate, recovery, {});
+    });
   } catch (error) {
     const fault = explainFault(toExpectedError(error, recovery.signal), candidate);
     onFault?.(candidate, fault);
@@ -263,62 +210,26 @@ function canFallBack(faults: readonly SnapshotError[], { orOlder }: ChoiceRules)
   if (!orOlder) return false;
   // Falling back loses recent data. So do not fall back if a newer snapshot only lacks the right key, or has
   // to be retrieved from an archive tier first.
-  const lacksKey = faults.some((fault) => hasCode(fault, 'no_identity', 'not_opened', 'wrong_unseal_keys'));
-  return !lacksKey && !faults.some(isInArchiveTier);
+  return !faults.some((fault) => hasCode(fault, 'no_identity') || isInArchiveTier(fault));
 }
 
-function isSameSelector(a: SnapshotSelector, b: SnapshotSelector): boolean {
-  return a.snapshot === b.snapshot && a.before?.getTime() === b.before?.getTime();
-}
-
-/**
- * Finishes a snapshot that was downloaded before the operator typed the unseal keys. Now that there are keys,
- * this reads the snapshot's records, checks for a forgery, and applies an emergency kit.
- */
-async function finishPrepared(snapshot: Snapshot, recovery: Recovery, rules: ChoiceRules): Promise<Snapshot> {
-  const { signal, unseal, print } = recovery;
-  const reader = rules.openReader?.(snapshot.name);
-  const readAll = async () => {
-    // `finish` returns true if the reader needs another pass.
-    while (reader?.finish(await verifyArchive(snapshot.read(signal), reader)));
-  };
-  await readAll().catch((error: unknown) => {
-    throw explainFault(toExpectedError(error, signal), snapshot);
-  });
-
-  const forgerySign = isTrusted(snapshot, rules) ? undefined : findForgedSums(snapshot, unseal.keys);
-  if (forgerySign && rules.isReadOnly) print(forgerySign.message);
-  else if (forgerySign) await confirmOrThrow(recovery, forgerySign, `Use ${snapshot.name}?`);
-  return { ...applyEmergencyKit(snapshot, recovery), doubt: snapshot.doubt ?? forgerySign };
-}
-
-/**
- * Whether the checks for a forgery are skipped. They are skipped if the operator has named the snapshot, or
- * if the snapshot's destination requires signatures.
- */
-function isTrusted({ destination }: Snapshot, selector: SnapshotSelector): boolean {
-  return selector.snapshot !== undefined || destination?.signatures !== undefined;
+/** A snapshot is trusted if the operator has named it, or if its destination requires signatures. */
+function forgeryCheckOf({ destination }: Snapshot, rules: ChoiceRules): Snapshot['forgeryCheck'] {
+  if (rules.snapshot !== undefined || destination?.signatures !== undefined) return 'skip';
+  return rules.isReadOnly ? 'warn' : 'ask';
 }
 
 function isInArchiveTier(fault: SnapshotError): boolean {
   return fault.code === 'object_cold';
 }
 
-/**
- * Passes all records of the selected snapshot to a reader, and returns the snapshot and the reader. If a copy
- * of the snapshot is unusable, `createReader` is called again for the next copy.
- */
-export async function readRecords<Reader extends RecordReader>(
-  recovery: PreparedRecovery,
-  rules: ChoiceRules,
-  createReader: (name: string) => Reader,
-): Promise<{ readonly snapshot: Snapshot; readonly reader: Reader }> {
-  let reader: Reader;
-  const openReader = (name: string) => {
-    reader = createReader(name);
-    return reader;
-  };
-  return await withSnapshot(recovery, { ...rules, openReader }, async (snapshot) => ({ snapshot, reader }));
+/** Passes all records of the snapshot to the reader. */
+export async function readRecords({ signal }: Recovery, snapshot: Snapshot, reader: RecordReader) {
+  try {
+    while (reader.finish(await verifyArchive(snapshot.read(signal), reader)));
+  } catch (error) {
+    throw explainFault(toExpectedError(error, signal), snapshot);
+  }
 }
 
 function notFoundError({ snapshot, before }: SnapshotSelector): SnapshotError {
@@ -375,6 +286,7 @@ export async function fetchCandidate(
     summary,
     seal: summary.seal ?? (manifest && toSeal(manifest)),
     skipped: [],
+    forgeryCheck: 'ask',
     read: (reading) => requireContent(readAgain(reading), summary),
   };
 }
@@ -409,34 +321,20 @@ async function confirmIfDoubtful(
   recovery: Recovery,
   rules: ChoiceRules,
 ): Promise<SnapshotError | undefined> {
-  const { print, unseal } = recovery;
-  const { name, manifest, destination } = snapshot;
+  const { print } = recovery;
+  const { name, manifest, destination, forgeryCheck } = snapshot;
   if (destination?.signatures && !manifest) print(`${name}: is not signed, so it might have been replaced`);
 
-  const forgerySign = isTrusted(snapshot, rules)
-    ? undefined
-    : (findSignOfReplay(snapshot, listed) ?? findForgedSums(snapshot, unseal.keys));
+  const forgerySign = forgeryCheck === 'skip' ? undefined : findSignOfReplay(snapshot, listed);
   const cloneSign =
     rules.snapshot === undefined && !forgerySign ? findSignOfClone(snapshot, listed) : undefined;
 
   let objection: SnapshotError | undefined;
-  if (forgerySign && !rules.isReadOnly) objection = forgerySign;
+  if (forgerySign && forgeryCheck === 'ask') objection = forgerySign;
   else if (rules.mustConfirmOutdated && !rules.dryRun) objection = cloneSign ?? newerElsewhere;
 
   for (const sign of [newerElsewhere, forgerySign, cloneSign])
     if (sign && sign !== objection) print(sign.message);
   if (objection) await confirmOrThrow(recovery, objection, `Use ${name}?`);
   return forgerySign;
-}
-
-/**
- * Applies an emergency kit, so that the recovery keys open this auto-unseal snapshot without its KMS. Returns
- * the snapshot unchanged if no kit applies.
- */
-function applyEmergencyKit(snapshot: Snapshot, { unseal, print }: Recovery): Snapshot {
-  const { kit, seal, sealedRecords } = replaceKms(snapshot.summary, unseal);
-  if (kit === undefined) return snapshot;
-  print(`replacing the KMS with the emergency kit from ${kit.made_at.slice(0, 10)}`);
-  const summary = { ...snapshot.summary, seal, sealedRecords, sealFingerprint: undefined };
-  return { ...snapshot, summary, seal, kit };
 }

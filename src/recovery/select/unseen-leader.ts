@@ -12,7 +12,7 @@ import { canarySibling, parseAnnouncement, withCanaryNamespace } from '../../vau
 import { writeAuditLog } from '../host-log.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import { findCandidates } from './candidates.ts';
-import { type ChoiceRules, readRecords, type Snapshot } from './choose.ts';
+import { type ChoiceRules, readRecords, type Snapshot, withSnapshot } from './choose.ts';
 import { readAnnouncedSnapshot } from './live-canary.ts';
 import { isOnSchedule } from './on-schedule.ts';
 import type { ListedSnapshot } from './usable.ts';
@@ -185,15 +185,15 @@ async function readPreviousSnapshot(recovery: Recovery, { manifest }: HistoryEnt
   const { canary } = loaded.values;
   if (!canary) return undefined;
   const path = withCanaryNamespace(canarySibling(canary, 'latest'));
-  const createReader = (name: string) => {
-    writeAuditLog(`reads ${path} from ${name}`, host);
-    return new SecretReader({ unseal, paths: [path] });
+  const reader = new SecretReader({ unseal, paths: [path] });
+  const read = async (snapshot: Snapshot) => {
+    writeAuditLog(`reads ${path} from ${snapshot.name}`, host);
+    await readRecords(recovery, snapshot, reader);
+    return reader.found.get(path)?.value;
   };
-  const result = await ignoreFailure(
-    readRecords(recovery, { snapshot: manifest.name }, createReader),
-    signal,
-  );
-  const fields = tryParse(JsonObject, parseJson(result?.reader.found.get(path)?.value?.reveal() ?? ''));
+  const rules = { snapshot: manifest.name, isSpoolOptional: true };
+  const value = await ignoreFailure(withSnapshot(recovery, rules, read), signal);
+  const fields = tryParse(JsonObject, parseJson(value?.reveal() ?? ''));
   return fields && parseAnnouncement(fields);
 }
 

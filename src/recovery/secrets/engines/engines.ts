@@ -12,14 +12,13 @@
 
 import { formatCount } from '../../../base/units.ts';
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
-import { SecretReader } from '../../../snapshot/barrier/secret-reader.ts';
 import { writeAuditLog } from '../../host-log.ts';
 import type { Recovery } from '../../recovery.ts';
-import { type ChoiceRules, readRecords } from '../../select/choose.ts';
+import { type ChoiceRules, type Snapshot, withSnapshot } from '../../select/choose.ts';
 import { findUnseenLeader } from '../../select/unseen-leader.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
-import { openAuthentic } from '../read-secrets.ts';
+import { decryptSnapshot } from '../read-secrets.ts';
 import { toUnseenLeaderCaveat } from '../search/search.ts';
 import type { SourceCheck } from '../search/source-check.ts';
 import { type Engine, formatDisableCommand, parseEnginePath, readEnabledMounts } from './engine.ts';
@@ -86,6 +85,7 @@ export async function mightBeDisabledEngine(
 export async function findEngines(
   recovery: Recovery,
   live: LiveCluster,
+  selected: Snapshot,
   paths: readonly string[],
   rules: ChoiceRules,
   sources: SourceCheck,
@@ -93,7 +93,7 @@ export async function findEngines(
   const engines = new Map<string, Engine>();
   const seenPaths = new Set<string>();
   for (const path of paths) {
-    const engine = await searchForEngine(recovery, live, path, rules, sources, seenPaths);
+    const engine = await searchForEngine(recovery, live, selected, path, rules, sources, seenPaths);
     if (engine) engines.set(path, engine);
   }
 
@@ -148,24 +148,22 @@ function toDifference({ host }: Recovery, live: LiveCluster, engine: Engine): Di
 async function searchForEngine(
   recovery: Recovery,
   live: LiveCluster,
+  selected: Snapshot,
   path: string,
   rules: ChoiceRules,
   sources: SourceCheck,
   seenPaths: Set<string>,
 ): Promise<Engine | undefined> {
-  const { unseal, host, print } = recovery;
+  const { print } = recovery;
   const namespacePrefix = withNamespace(live, '');
   const fullPath = withNamespace(live, path);
-  const createReader = (name: string) => {
-    writeAuditLog(`reads ${fullPath} from ${name}`, host);
-    return new SecretReader({ unseal, paths: [fullPath], engine: fullPath });
-  };
+  const decrypt = (snapshot: Snapshot) =>
+    decryptSnapshot(recovery, snapshot, { paths: [fullPath], engine: fullPath });
   const enabledMounts = Object.entries(await readEnabledMounts(live, path));
 
-  let current = await readRecords(recovery, rules, createReader);
+  let current = await decrypt(selected);
   for (;;) {
-    const { snapshot, reader } = current;
-    const clusterId = openAuthentic(snapshot, unseal.keys).readClusterId(snapshot.summary);
+    const { snapshot, reader, clusterId } = current;
     await sources.confirmOrigin(recovery, live, snapshot, clusterId);
     reader.requireReadable();
 
@@ -194,10 +192,8 @@ async function searchForEngine(
       if (mountPath.startsWith(namespacePrefix)) seenPaths.add(mountPath.slice(namespacePrefix.length));
 
     if (rules.snapshot) return undefined;
-    const older = await ignoreCodes(
-      readRecords(recovery, { before: snapshot.takenAt }, createReader),
-      'not_found',
-    );
+    const olderRules = { before: snapshot.takenAt, isSpoolOptional: true };
+    const older = await ignoreCodes(withSnapshot(recovery, olderRules, decrypt), 'not_found');
     if (older === undefined) return undefined;
     current = older;
   }

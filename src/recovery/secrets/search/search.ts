@@ -11,7 +11,7 @@ import { formatTime } from '../../../base/units.ts';
 import type { SnapshotError } from '../../../errors.ts';
 import { matchesWantedPath } from '../../../snapshot/barrier/secret-reader.ts';
 import type { Recovery } from '../../recovery.ts';
-import type { ChoiceRules } from '../../select/choose.ts';
+import { type ChoiceRules, type Snapshot, withSnapshot } from '../../select/choose.ts';
 import { findUnseenLeader } from '../../select/unseen-leader.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
@@ -28,13 +28,14 @@ import type { SourceCheck } from './source-check.ts';
 export async function searchSnapshots(
   recovery: Recovery,
   live: LiveCluster,
+  snapshot: Snapshot,
   requests: readonly RecoveryRequest[],
   rules: ChoiceRules,
   sources: SourceCheck,
 ): Promise<readonly Difference[]> {
   const keys = new KeyHistory(live, await findKeyRequests(live, requests));
   const search = new Search(recovery, live, sources, keys);
-  const { contents, unresolved } = await search.compareSnapshot(requests, rules);
+  const { contents, unresolved } = await search.compareSnapshot(snapshot, requests);
   keys.add(contents);
   if (unresolved.length > 0 && rules.snapshot === undefined)
     await search.searchOlder(unresolved, contents.takenAt, rules);
@@ -69,11 +70,11 @@ class Search {
   }
 
   /**
-   * Reads and verifies one snapshot, and records its differences. Returns its contents, and the requests for
+   * Reads one snapshot, and records its differences. Returns its contents, and the requests for
    * which an older snapshot might help.
    */
-  async compareSnapshot(requests: readonly RecoveryRequest[], rules: ChoiceRules) {
-    const contents = await readSecrets(this.#recovery, this.#pathsOf(requests), rules);
+  async compareSnapshot(verified: Snapshot, requests: readonly RecoveryRequest[]) {
+    const contents = await readSecrets(this.#recovery, verified, this.#pathsOf(requests));
     const { snapshot, clusterId, takenAt } = contents;
     await this.#sources.confirmOrigin(this.#recovery, this.#live, snapshot, clusterId);
 
@@ -117,7 +118,10 @@ class Search {
       if (promising.length === 0) continue;
       // Read the skimmed snapshot again in full. To select it, ask for the latest snapshot before its own
       // time plus one millisecond.
-      const result = await this.compareSnapshot(promising, { before: new Date(takenAt.getTime() + 1) });
+      const again = { before: new Date(takenAt.getTime() + 1), isSpoolOptional: true };
+      const result = await withSnapshot(this.#recovery, again, (snapshot) =>
+        this.compareSnapshot(snapshot, promising),
+      );
       for (const request of promising) if (!result.unresolved.includes(request)) unresolved.delete(request);
       if (unresolved.size === 0) break;
     }

@@ -13,7 +13,7 @@ import {
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
-import { emptyVaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
 interface TestCluster {
@@ -39,6 +39,9 @@ let nodes: readonly VaultNode[] = [];
 beforeAll(async () => {
   // Both clusters have the same node ID, as in Kubernetes.
   nodes = await Promise.all(['production', 'payments'].map(startWithSecret));
+  // Keep production's raft index ahead. Otherwise, the check for a clone would refuse first, and the proof
+  // that a snapshot is from this cluster would not be tested.
+  for (let index = 0; index < 20; index++) await nodes[0]!.write('app/secret', { value: 'production' });
 });
 
 afterAll(() => Promise.all(nodes.map(removeVault)));
@@ -222,4 +225,17 @@ it.each(Object.entries(MISTAKES))('changes nothing if an operator %s', async (_,
   expect(JSON.stringify(output.problems), output.stderr).toContain(error);
   expect(JSON.stringify(output)).toContain('nothing was changed');
   expect(await Promise.all(nodes.map(secretOf))).toEqual(['production', 'payments']);
+});
+
+it('changes nothing if an operator confirms that a file from another cluster is not from a clone', async () => {
+  const other = await vaultForTest({ nodeId: 'other' });
+  const { fixture, name } = await prepareCluster(nodes[0]!);
+  const file = await download(await prepareCluster(other));
+  const args = ['restore', '--json', '--config', fixture.config, '--confirm', name, '--snapshot', file];
+  const output = await fixture.call(args, {}, async () => 'y');
+  expect(output.stderr).toContain('might be from a clone');
+  expect(output.problems).toMatchObject([
+    { message: expect.stringContaining('was not sealed with the keys of') },
+  ]);
+  expect(await secretOf(nodes[0]!)).toBe('production');
 });

@@ -89,6 +89,18 @@ describe('restore with a single server', () => {
     expect(allowed.code, allowed.stderr).toBe(0);
   });
 
+  it('checks the permissions of the token before it takes a safety snapshot', async () => {
+    const fixture = await createRecoveryFixture(node);
+    const name = await fixture.take();
+    const VAULT_TOKEN = await createToken(node, {}, 'path "sys/*" { capabilities = ["read"] }', 'reader');
+    const args = ['restore', '--json', '--config', fixture.config, '--confirm', clusterName];
+    expect(await fixture.call(args, { VAULT_TOKEN })).toMatchObject({
+      code: 77,
+      problems: [{ message: expect.stringContaining('your token lacks "update" on auth/token/create') }],
+    });
+    expect((await readdir(fixture.destination)).filter((file) => file.endsWith('.snap'))).toEqual([name]);
+  });
+
   it('is refused while another restore of this cluster is running on this host', async () => {
     const fixture = await createRecoveryFixture(node);
     await fixture.take();

@@ -87,6 +87,18 @@ describe('restore', () => {
     );
   });
 
+  it('asks for no keys if the cluster has auto-unseal', async () => {
+    const cluster = await startAutoUnsealed();
+    onTestFinished(() => cluster.remove());
+    const { source } = cluster;
+    const terminal = startInTerminal(
+      await prepareHost({}, source),
+      ['restore', '--dry-run'],
+      source.rootToken,
+    );
+    await expectExitBeforeKeys(terminal, 'this was a dry run', 0);
+  });
+
   it('asks for the keys after the cluster name, and takes the safety snapshot after the keys', async () => {
     const cluster = await vaultForTest();
     await mountSecret(cluster);

@@ -8,7 +8,12 @@ import { HOUR_MS } from '../base/units.ts';
 import { hasCode, SnapshotError } from '../errors.ts';
 import { damageKey } from '../snapshot/name.ts';
 import { Id, parseRecordAbout } from '../snapshot/record-fields.ts';
-import { MAX_CLOCK_SKEW_MS, type StoredSnapshot, summarizeManifest } from '../snapshot/stored-snapshot.ts';
+import {
+  INACCESSIBLE_FILE_CODES,
+  MAX_CLOCK_SKEW_MS,
+  type StoredSnapshot,
+  summarizeManifest,
+} from '../snapshot/stored-snapshot.ts';
 import type { ListedObject } from '../storage/contract.ts';
 import {
   type CachedSnapshot,
@@ -79,7 +84,7 @@ export async function readSnapshotMetadata(
     checkedAt: findCheckedAt(folder, object, marker, previous),
   };
 
-  if (hasCode(result, 'storage_denied', 'object_cold')) {
+  if (hasCode(result, ...INACCESSIBLE_FILE_CODES)) {
     // A manifest never changes, so if it cannot be read now, use the copy that this node has stored or read
     // before.
     const previousManifest = previous?.manifest instanceof SnapshotError ? undefined : previous?.manifest;
@@ -123,7 +128,7 @@ export function toPreviousFindings(snapshot: StoredSnapshot | undefined): Previo
  */
 function toFileError(error: unknown): SnapshotError | undefined {
   if (hasCode(error, 'not_found')) return undefined;
-  if (hasCode(error, 'unsigned', 'storage_mismatch', 'storage_denied', 'object_cold')) return error;
+  if (hasCode(error, 'unsigned', 'storage_mismatch', ...INACCESSIBLE_FILE_CODES)) return error;
   throw error;
 }
 
@@ -137,7 +142,7 @@ async function readMarkerState(
 
   const parse = (fields: Fields) => parseRecordAbout(name, TestResultSchema, fields);
   const result = await readSigned(folder, 'marker', marker.key, parse, signal).catch(toFileError);
-  if (hasCode(result, 'storage_denied', 'object_cold')) return 'unreadable';
+  if (hasCode(result, ...INACCESSIBLE_FILE_CODES)) return 'unreadable';
   if (!result || result instanceof SnapshotError || !result.content.error) return 'none';
 
   // A damage marker is stored right after the verification that has failed. If this marker was stored much

@@ -89,7 +89,7 @@ class CanonicalWriter {
   writeObject(fields: RawFields, depth: number): void {
     this.#writeText('{');
     let separator = '';
-    for (const name of [...fields.keys()].sort(compareNames)) {
+    for (const name of sortNames(fields)) {
       this.#writeText(`${separator}${JSON.stringify(name)}:`);
       this.#writeValue(fields.get(name)!, depth + 1);
       separator = ',';
@@ -127,8 +127,9 @@ class CanonicalWriter {
  * Sorts names as `JSON.stringify` does for an object with sorted fields, because existing signatures depend on
  * that: array indexes come first, in numeric order.
  */
-function compareNames(a: string, b: string): number {
-  return rankOf(a) - rankOf(b) || (a < b ? -1 : 1);
+function sortNames(fields: RawFields): readonly string[] {
+  const ranked = [...fields.keys()].map((name) => ({ name, rank: rankOf(name) }));
+  return ranked.sort((a, b) => a.rank - b.rank || (a.name < b.name ? -1 : 1)).map(({ name }) => name);
 }
 
 const MAX_ARRAY_LENGTH = 2 ** 32 - 1;

@@ -6,8 +6,14 @@
 import * as v from 'valibot';
 import { DateString, type Parsed } from '../base/schema.ts';
 import { HOUR_MS } from '../base/units.ts';
-import { SnapshotError } from '../errors.ts';
+import { hasCode, SnapshotError } from '../errors.ts';
 import { type Manifest, ManifestSchema, NO_CANARY_NOTE } from './manifest.ts';
+
+/**
+ * The errors for a file that a destination lists, but refuses to send. They must not fail the whole listing,
+ * because an attacker can store such a file, for example by encrypting it with their own key.
+ */
+export const INACCESSIBLE_FILE_CODES = ['storage_denied', 'object_cold', 'storage_misconfigured'] as const;
 
 /** A manifest without its long parts, because there can be thousands of snapshots. */
 const ManifestSummarySchema = v.object({
@@ -119,10 +125,10 @@ export function classifySnapshot(
 ): Classification {
   if (manifest === undefined) return { state: 'unverified', why: 'has no manifest' };
   if (manifest instanceof SnapshotError) {
-    const why = manifest.message;
-    if (manifest.code === 'storage_denied' || manifest.code === 'object_cold')
+    const { code, message: why } = manifest;
+    if (hasCode(manifest, ...INACCESSIBLE_FILE_CODES))
       return damage === undefined ? { state: 'unreadable', why } : { state: 'damaged', why: damage };
-    return manifest.code === 'unsigned'
+    return code === 'unsigned'
       ? { state: 'unverified', why, is_unsigned: true }
       : { state: 'suspicious', why };
   }

@@ -29,6 +29,8 @@ export interface SnapshotFolder extends SignedFolder {
 }
 
 export interface RejectedCatalog {
+  /** This host's signing key at the time. With another key, the file might be trusted. */
+  readonly keyId: string | undefined;
   readonly code: ErrorCode;
   readonly message: string;
   /** Whether the file has a signature, trusted or not. This is only read if it matters. */

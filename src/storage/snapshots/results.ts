@@ -76,18 +76,26 @@ export async function readDrill(
 const MAX_RECORDS_TO_TRY = 10;
 
 /**
- * Returns the latest trusted record among these files. It skips records that are dated in the future, because
- * they would always count as the latest, and hide the real result.
+ * Returns the records that `readLatestDrill` tries, latest first, and the older ones. Records that are dated in
+ * the future are left out, because they would always count as the latest, and hide the real result.
  */
+export function splitDrillRecords(oldestFirst: readonly string[], now: Date) {
+  const firstFutureName = `drill-${formatCompactTime(new Date(now.getTime() + MAX_CLOCK_SKEW_MS))}`;
+  const pastFiles = oldestFirst.filter((file) => file < firstFutureName);
+  return {
+    tried: pastFiles.slice(-MAX_RECORDS_TO_TRY).reverse(),
+    untried: pastFiles.slice(0, -MAX_RECORDS_TO_TRY),
+  };
+}
+
+/** Returns the latest trusted record among these files. */
 export async function readLatestDrill(
   folder: SnapshotFolder,
   oldestFirst: readonly string[],
   now: Date,
   signal: AbortSignal,
 ): Promise<StoredDrill | undefined> {
-  const firstFutureName = `drill-${formatCompactTime(new Date(now.getTime() + MAX_CLOCK_SKEW_MS))}`;
-  const pastFiles = oldestFirst.filter((file) => file < firstFutureName);
-  for (const file of pastFiles.slice(-MAX_RECORDS_TO_TRY).reverse()) {
+  for (const file of splitDrillRecords(oldestFirst, now).tried) {
     const drill = await readDrill(folder, file, signal);
     if (drill) return drill;
   }

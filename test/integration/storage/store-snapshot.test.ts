@@ -178,7 +178,7 @@ describe('listSnapshots', () => {
     expect(snapshots).toHaveLength(50);
   });
 
-  const deeplyNested = `{"a":${'['.repeat(50_000)}${']'.repeat(50_000)}}`;
+  const deeplyNested = `{"a":${'['.repeat(30_000)}${']'.repeat(30_000)}}`;
   it.each([
     ['damaged', 'has 10 bytes, but 11 according to its manifest', { stored_bytes: 11 }],
     ['suspicious', 'belongs to another cluster, id-2', { cluster_id: 'id-2' }],

@@ -589,6 +589,8 @@ describe('another user who swaps a directory with a link into their own mount na
     const child = spawn('sh', ['-ec', script, 'sh', ...args], options);
     onTestFinished(() => void child.kill('SIGKILL'));
     await once(child.stdout, 'data');
+    // These hooks run in reverse order. An attack that has ended early proves nothing.
+    onTestFinished(() => expect(child.exitCode ?? child.signalCode).toBeNull());
     return child.pid;
   }
 

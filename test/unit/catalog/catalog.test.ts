@@ -380,6 +380,64 @@ it('reports missing snapshots although forged files look as if the leader had a 
   }
 });
 
+describe('junk at a destination with signatures', () => {
+  const addJunk = ({ objects }: MemoryStorage, key: string, modifiedAt: Date) =>
+    objects.set(`snaps/${key}`, { bytes: Buffer.from('{}'), modifiedAt });
+
+  // S3 answers with status 400 if the attacker has encrypted the object with their own key (SSE-C).
+  it.each([
+    catalogName(500),
+    'raft_snapshot-1700000000000000000.snap.json',
+    'drill-20260301T120000Z-aaaaaa.json',
+  ])('does not hide a missing snapshot if the server refuses to send %s', async (file) => {
+    const { aws, leader, standby, clock } = await createCluster({}, true);
+    await runDaemons([leader, standby], 2.5 * HOUR_MS);
+    const [lost = ''] = snapshotNamesIn(aws);
+    deleteMatching(aws, lost);
+    addJunk(aws, 'raft_snapshot-1700000000000000000.snap', clock.now());
+    addJunk(aws, `manifests/${file}`, clock.now());
+    const error = new SnapshotError('storage_misconfigured', 'InvalidArgument: provide the customer key');
+    failReading(aws, error, (key) => key.endsWith(file));
+    await runDaemons([leader, standby], HOUR_MS);
+    expect(standby.state.destinations[0]?.missing).toEqual([lost]);
+  });
+
+  it('does not make real drill records count as missing', async () => {
+    const { aws, leader, standby, clock, put: putRecord } = await createCluster({}, true);
+    await putRecord(drillRecordName(clock.now()), exampleDrillRecord(clock.now()));
+    await runDaemons([leader, standby], 2.5 * HOUR_MS);
+    for (let count = 0; count < 10; count++)
+      addJunk(aws, `manifests/${drillRecordName(clock.now())}`, clock.now());
+    await runDaemons([leader, standby], HOUR_MS);
+    expect([leader, standby].map(topicsOf)).toEqual([[], []]);
+  });
+});
+
+it('reads a rejected catalog again after the file with the signing key was replaced', async () => {
+  const clock = new FakeClock();
+  const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+  const [oldKey, newKey] = [createKeyPair().signingKey, createKeyPair().signingKey];
+  const keyFiles = [oldKey, oldKey];
+  const addNode = async (index: number) => {
+    const signingKey = { origin: 'file', read: () => keyFiles[index]!.read() };
+    const signatures = new Signatures({ cluster: 'prod', signingKey });
+    return await createClusterFixture([destinationOf(aws, { signatures })], {
+      clock,
+      node: `vault-${index}`,
+    });
+  };
+  const [first, second] = [await addNode(0), await addNode(1)];
+  second.vault.leaderships = [STANDBY];
+  await runDaemons([first, second], 2.5 * HOUR_MS);
+  keyFiles[0] = newKey;
+  await runDaemons([first, second], 2 * HOUR_MS);
+  keyFiles[1] = newKey;
+  first.vault.leaderships = [STANDBY];
+  second.vault.leaderships = [LEADER];
+  await runDaemons([first, second], 5 * HOUR_MS);
+  expect(topicsOf(second)).not.toContain('unreadable');
+});
+
 describe('a forged catalog with the highest revision, without signatures,', () => {
   async function forgeCatalog(changes: Partial<Catalog> = {}) {
     const cluster = await createCluster(keepLast(1));

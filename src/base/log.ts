@@ -35,13 +35,6 @@ export interface Log {
 
 type LogLevel = Exclude<keyof Log, 'child'>;
 
-/** The arguments of one call to a log. */
-export interface LogCall {
-  readonly level: LogLevel;
-  readonly fields: LogFields;
-  readonly message: string;
-}
-
 interface LogSettings {
   readonly level: LogLevel;
   readonly format: 'auto' | 'text' | 'json';
@@ -64,7 +57,6 @@ export const NO_LOG: Log = pino({ level: 'silent' }, { write: () => undefined })
 export class ProcessLog {
   readonly #host: Stderr;
   readonly #logger: Logger;
-  readonly #recordings = new Set<{ readonly cluster: string; readonly lines: LogCall[] }>();
   #format: LogSettings['format'];
 
   constructor({ level, format }: LogSettings, host: Stderr) {
@@ -92,26 +84,8 @@ export class ProcessLog {
     return this.#logger.child({ cluster });
   }
 
-  /**
-   * Runs `work`, and returns its result together with the lines that this cluster has logged in the meantime.
-   * The returned lines do not have the field `cluster`.
-   */
-  async record<Result>(cluster: string, work: () => Promise<Result>) {
-    const lines: LogCall[] = [];
-    const recording = { cluster, lines };
-    this.#recordings.add(recording);
-    try {
-      return { result: await work(), lines };
-    } finally {
-      this.#recordings.delete(recording);
-    }
-  }
-
   #write({ level, time, fields: allFields, message }: LogLine): void {
     const { cluster, ...withoutCluster } = allFields;
-    for (const recording of this.#recordings)
-      if (recording.cluster === cluster) recording.lines.push({ level, fields: withoutCluster, message });
-
     const fields = cluster === '' ? withoutCluster : allFields;
     const isJson = this.#format === 'json';
     const timeAndLevel = isJson ? '' : `${time} ${level.padEnd(5)} `;
@@ -124,7 +98,10 @@ export class ProcessLog {
   }
 }
 
-interface LogLine extends LogCall {
+interface LogLine {
+  readonly level: LogLevel;
+  readonly fields: LogFields;
+  readonly message: string;
   readonly time: string;
 }
 

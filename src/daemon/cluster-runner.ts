@@ -1,7 +1,7 @@
 import type { Semaphore } from '../base/async/parallel.ts';
 import { anySignal } from '../base/async/timeout.ts';
 import type { Host } from '../base/host.ts';
-import type { LogCall, ProcessLog } from '../base/log.ts';
+import type { ProcessLog } from '../base/log.ts';
 import { pause } from '../base/time/clock.ts';
 import { cleanupJob } from '../cluster/jobs/cleanup-job.ts';
 import type { Job } from '../cluster/jobs/job.ts';
@@ -11,10 +11,10 @@ import { type RunResult, snapshotJob } from '../cluster/jobs/snapshot-job.ts';
 import { changeVerificationJob, verificationJob } from '../cluster/jobs/verification-job.ts';
 import { Loop, type LoopSetup, type RefreshListener, type StopSignals } from '../cluster/loop.ts';
 import { type ClusterHandle, openCluster } from '../cluster/open.ts';
-import { describeSkippedRun } from '../cluster/state/refresh-state.ts';
+import type { StateDirectory } from '../cluster/state/ownership.ts';
 import { scheduleOf } from '../configuration/configuration.ts';
 import type { ClusterConfiguration } from '../configuration/load.ts';
-import { type Fault, ignoreCodes, SnapshotError, toSnapshotError } from '../errors.ts';
+import { ignoreCodes, SnapshotError } from '../errors.ts';
 import { drillJob } from '../recovery/drill/drill-job.ts';
 import type { KeepRequest, Manifest } from '../snapshot/manifest.ts';
 import type { DriverDefinition } from '../storage/contract.ts';
@@ -32,6 +32,7 @@ export interface SharedResources {
   readonly path: string;
   /** Whether the process is a watcher, which only reads the destinations. */
   readonly isWatcher: boolean;
+  readonly directory: StateDirectory;
   readonly parts: ReplaceableParts;
   /** Limits how many clusters read a snapshot from Vault at the same time. */
   readonly snapshotSlots: Semaphore;
@@ -45,22 +46,6 @@ export interface SharedResources {
   readonly starts: Semaphore;
   readonly onRefresh: RefreshListener;
 }
-
-/**
- * If a daemon is running, the command `--once` asks it to take the snapshot. This is what the
- * command then shows about the run.
- */
-export interface DelegatedRun {
-  readonly answer: RunResult | Fault;
-  readonly log: readonly LogCall[];
-}
-
-/**
- * The log events that say why this node takes no snapshot. The loop only logs them when a snapshot is due,
- * but `--once` must always show the reason. So `runDelegated` drops these events from the loop's log, and
- * adds the reason itself.
- */
-const SKIPPED_EVENTS = ['standby', 'vault_failed'];
 
 /** Protects one cluster, even while its configuration changes. */
 export class ClusterRunner {
@@ -105,11 +90,6 @@ export class ClusterRunner {
     if (this.loop.state.jobs.snapshot?.failures) this.takeSnapshot().catch(() => undefined);
   }
 
-  /** Saves the state again after someone has deleted the state file. */
-  async restoreStateFile(): Promise<void> {
-    await this.#active.restoreStateFile();
-  }
-
   /** Stops the cluster, but lets a snapshot in progress finish. */
   remove(): void {
     this.#removed.abort();
@@ -124,20 +104,6 @@ export class ClusterRunner {
     const { snapshots } = this.#active;
     if (!snapshots) throw new SnapshotError('standby', 'a watcher does not take snapshots');
     return await this.loop.request(snapshots, reason, keep);
-  }
-
-  /** Takes a snapshot for `--once`. Never rejects. */
-  async runDelegated(): Promise<DelegatedRun> {
-    const take = () => this.takeSnapshot().catch(toSnapshotError);
-    const { result: answer, lines } = await this.#shared.processLog.record(
-      this.configuration.name ?? '',
-      take,
-    );
-    const { state } = this.loop;
-    const log = lines.filter(({ fields }) => !SKIPPED_EVENTS.includes(fields.event));
-    const skipped = answer instanceof SnapshotError ? describeSkippedRun(state) : undefined;
-    if (skipped) log.push(skipped);
-    return { answer, log };
   }
 
   /** Runs the cluster until the process stops or the cluster is removed. */
@@ -160,6 +126,7 @@ export class ClusterRunner {
       host,
       log,
       snapshotSlots: this.#shared.snapshotSlots,
+      directory: this.#shared.directory,
       isWatcher,
     });
     const { cluster } = opened;

@@ -6,24 +6,25 @@ import { tryParse } from '../base/schema.ts';
 import { toAcceptable } from '../catalog/accept.ts';
 import type { RunResult } from '../cluster/jobs/snapshot-job.ts';
 import { addressOf } from '../cluster/open.ts';
-import type { Failure } from '../cluster/state/cluster-state.ts';
+import type { ClusterState, DestinationState, Failure } from '../cluster/state/cluster-state.ts';
 import { type Fault, SnapshotError, toSnapshotError } from '../errors.ts';
 import type { ControlCommand } from '../monitoring/http/http-service.ts';
 import type { Problem } from '../monitoring/problems/problem.ts';
 import { ManifestSchema } from '../snapshot/manifest.ts';
-import type { ClusterRunner, DelegatedRun } from './cluster-runner.ts';
+import type { ClusterRunner } from './cluster-runner.ts';
 
 /** The key of a cluster, with the result of its manual snapshot and its problems afterwards. */
 export type RunOfCluster = readonly [key: string, answer: RunResult | Fault, problems: readonly Problem[]];
 
-/**
- * The response to `--once`. The daemon only takes the snapshot if it uses the same configuration file and
- * Vault URL as that command.
- */
-export type OnceResponse =
-  | { readonly kind: 'run'; readonly run: DelegatedRun; readonly problems: readonly Problem[] }
+type OnceResponse =
   | { readonly kind: 'other configuration' }
-  | { readonly kind: 'other cluster' };
+  | {
+      readonly kind: 'run';
+      readonly run: { readonly answer: RunResult | Fault };
+      readonly node: Pick<ClusterState, 'role' | 'reason' | 'vault'>;
+      readonly destinations: readonly Pick<DestinationState, 'name' | 'kind' | 'location'>[];
+      readonly problems: readonly Problem[];
+    };
 
 /** The parts of the daemon that the commands use. The maps are live: they change with each reload. */
 interface DaemonView {
@@ -69,10 +70,17 @@ async function handleOnce(daemon: DaemonView, query: URLSearchParams): Promise<O
   const runner = [...daemon.runners.values()].find(
     ({ configuration }) => addressOf(configuration) === query.get('address'),
   );
-  if (!runner) return { kind: 'other cluster' };
-  if (query.get('config') !== resolve(daemon.configurationPath)) return { kind: 'other configuration' };
-  const run = await runner.runDelegated();
-  return { kind: 'run', run, problems: await findProblemsAfterRun(daemon, runner.configuration.key) };
+  if (!runner || query.get('config') !== resolve(daemon.configurationPath))
+    return { kind: 'other configuration' };
+  const answer = await runner.takeSnapshot().catch(toSnapshotError);
+  const { role, reason, vault, key, destinations } = runner.loop.state;
+  return {
+    kind: 'run',
+    run: { answer },
+    node: { role, reason, vault },
+    destinations: destinations.map(({ name, kind, location }) => ({ name, kind, location })),
+    problems: await findProblemsAfterRun(daemon, key),
+  };
 }
 
 /** Waits until the state shows the effects of a run, because the run might have solved a problem. */

@@ -1,6 +1,6 @@
 // This folder lets a command talk to the daemon or the watcher on the same host, through the control socket
 // in its state directory. This file finds the socket and sends a request. `daemon-requests.ts` declares the
-// requests and the schemas of their responses.
+// requests and the schemas of their responses. `delegate-once.ts` asks for the snapshot of `--once`.
 
 import { existsSync } from 'node:fs';
 import { bestEffort } from '../../base/async/timeout.ts';

@@ -64,25 +64,23 @@ const RunOutcomeSchema = v.union([RunResultSchema, FaultSchema]);
 /** The problems of a cluster after a snapshot run. A daemon of version 2.0 does not send them. */
 const ProblemsAfterRun = v.optional(v.array(ProblemSchema), []);
 
-/** A line that the daemon has logged during a run. */
-const LogCallSchema = v.object({
-  level: v.picklist(['debug', 'info', 'warn', 'error']),
-  fields: v.looseObject({ event: v.string() }),
-  message: v.string(),
+const DelegatedRunSchema = v.object({
+  kind: v.literal('run'),
+  run: v.object({ answer: RunOutcomeSchema }),
+  // The next two fields are only for the log. A daemon of version 2.0 does not send them.
+  node: v.optional(v.pick(ClusterStateSchema, ['role', 'reason', 'vault'])),
+  destinations: v.optional(
+    v.array(v.object({ name: v.string(), kind: v.string(), location: v.string() })),
+    [],
+  ),
+  problems: ProblemsAfterRun,
 });
+export type DelegatedRun = Parsed<typeof DelegatedRunSchema>;
 
-/**
- * The daemon's response to `--once`. The daemon either takes the snapshot, or declines because the request is
- * for another configuration file or another cluster.
- */
 const OnceResponseSchema = v.variant('kind', [
-  v.object({
-    kind: v.literal('run'),
-    run: v.object({ answer: RunOutcomeSchema, log: v.array(LogCallSchema) }),
-    problems: ProblemsAfterRun,
-  }),
-  v.object({ kind: v.literal('other configuration') }),
-  v.object({ kind: v.literal('other cluster') }),
+  DelegatedRunSchema,
+  // Only a daemon of version 2.0 responds with `other cluster`.
+  v.object({ kind: v.picklist(['other configuration', 'other cluster']) }),
 ]);
 
 export const DAEMON_REQUESTS = {

@@ -21,6 +21,7 @@ import type { StoreResult } from '../../storage/store.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import { type StepField, withStepResult } from '../state/record.ts';
 import { logIfBug, type Task } from './job.ts';
+import { logNotStored, logOutdatedAlias, logStored, logUnprotected } from './run-log.ts';
 
 /** A run of the snapshot job. */
 export interface SnapshotRun extends Task {
@@ -73,8 +74,7 @@ export async function deliver(
       state: 'verified',
       manifest: summarizeManifest(manifest),
     });
-    const delivery = { event: 'snapshot_delivered', key, size };
-    log.info(delivery, `Successfully created ${definition.kind} snapshot to ${location}`);
+    logStored(log, { kind: definition.kind, location }, { key, size });
     if (readError) {
       const fields = { event: 'snapshot_not_compared', key, err: readError };
       const level = destination.isWriteOnly || readError.code === 'object_cold' ? 'info' : 'warn';
@@ -133,8 +133,7 @@ async function checkProtection(
     const protection = await storage.protection(run.signal);
     const error = protection && (await findMissingSafeguard(protection, key, new Date(taken_at), run.signal));
     recordStep(run, storage.name, 'protection_failure', error);
-    if (error)
-      log.error({ event: 'snapshot_unprotected', key, err: error }, 'snapshot stored, but not protected');
+    if (error) logUnprotected(log, { key, err: error });
     return error;
   } catch (thrown) {
     const error = toSnapshotError(thrown);
@@ -195,8 +194,7 @@ async function updateAlias(
       message: `${what} ${baseName(subject)}: ${causeOf(cause, storage.name, subject)}`,
       advice: `${cause.advice}. Then run "vault-snapshotd snapshot". Until then, do not restore from ${baseName(subject)}`,
     });
-    const fields = { event: 'alias_failed', key: subject, err: error };
-    log.error(fields, 'snapshot stored, but an alias is outdated');
+    logOutdatedAlias(log, { key: subject, err: error });
     return error;
   };
 
@@ -256,11 +254,14 @@ export function failDelivery(
   run.report(name, error);
   const destination = run.destinations.find((state) => state.name === name);
   const location = key === undefined ? destination?.location : storage.locate(key);
-  // The log message below already names the location, so remove the location from the cause. The message has
-  // the wording of Lucretius's snapshot agent, which this program replaces.
+  // The log message already names the location, so remove the location from the cause.
   const cause = causeOf(error, name, key);
-  const fields = { event: 'destination_failed', destination: name, err: error.reworded({ message: cause }) };
-  run.cluster.log.error(fields, `Failed to generate ${definition.kind} snapshot to ${location}: ${cause}`);
+  logNotStored(
+    run.cluster.log,
+    name,
+    { kind: definition.kind, location },
+    error.reworded({ message: cause }),
+  );
 }
 
 /** Returns the message of an error without the destination and the key at its beginning. */

@@ -14,6 +14,7 @@ import { findMounts } from '../mounts.ts';
 import { deliver, type SnapshotRun, type StoredCopy } from './deliver.ts';
 import type { Job, Task } from './job.ts';
 import { type PreparedRun, prepare } from './prepare.ts';
+import { logRunFailure, logRunResult } from './run-log.ts';
 import { raiseSequenceNumbers } from './sequence.ts';
 
 /** The result of a run. `snapshot --json` prints it, so its field names are public. */
@@ -94,17 +95,12 @@ async function takeSnapshot(run: SnapshotRun): Promise<RunResult> {
   log.info({ event: 'run_started', destinations }, 'taking a snapshot');
   try {
     const result = await takeAndDeliver(run);
-    const { name, archive_bytes: size } = result.snapshot ?? {};
-    const fields = { name, size, delivered: result.stored.length, failed: Object.keys(result.errors) };
-    if (result.stored.length > 0) log.info({ event: 'run_done', ...fields }, 'run done');
-    else log.error({ event: 'run_failed', ...fields }, 'no destination received the snapshot');
+    logRunResult(log, result);
     return result;
   } catch (thrown) {
     // If the run timed out or was stopped, report that, because any other error is only a consequence.
     const error = toSnapshotError(signal.aborted ? signal.reason : thrown);
-    // This program replaces Lucretius's snapshot agent. The message keeps that agent's wording, because users
-    // search their logs for it.
-    log.error({ event: 'run_failed', err: error }, `Unable to generate snapshot ${error.message}`);
+    logRunFailure(log, error);
     throw error;
   }
 }

@@ -1,5 +1,5 @@
 import { bestEffort, unlessAborted, withTimeout } from '../../base/async/timeout.ts';
-import type { Log, LogCall } from '../../base/log.ts';
+import type { Log } from '../../base/log.ts';
 import { joinKey } from '../../base/object-key.ts';
 import { MINUTE_MS } from '../../base/units.ts';
 import { takeInventory } from '../../catalog/inventory.ts';
@@ -9,6 +9,7 @@ import { askLeader, repeatAnnouncement, showAlive } from '../canary.ts';
 import type { Cluster, Destination, ListingResult } from '../cluster.ts';
 import { tickAfter, withDueTimes } from '../due.ts';
 import { logIfBug } from '../jobs/job.ts';
+import { logSkippedRun } from '../jobs/run-log.ts';
 import { findWrongClusterError } from '../wrong-cluster.ts';
 import {
   type ClusterState,
@@ -111,26 +112,7 @@ function logIfRunSkipped({ log, destinations }: Cluster, previous: ClusterState,
   const nowMs = Date.parse(state.at);
   const lastMs = Math.min(Date.parse(previous.at), nowMs);
   if (!destinations.some(({ rule }) => tickAfter(rule, lastMs, vault.id ?? '') <= nowMs)) return;
-  const line = describeSkippedRun(state);
-  if (line) log[line.level](line.fields, line.message);
-}
-
-/**
- * Returns the log line that says why this node takes no snapshot, or undefined on the leader. This program
- * replaces Lucretius's snapshot agent. The messages keep that agent's wording, because users search their
- * logs for them.
- */
-export function describeSkippedRun({ role, reason, vault: { failure } }: ClusterState): LogCall | undefined {
-  if (failure) {
-    const message = `Unable to determine leader instance: ${reason}`;
-    return { level: 'error', fields: { event: 'vault_failed', err: failure }, message };
-  }
-  if (role !== 'standby') return undefined;
-  return {
-    level: 'info',
-    fields: { event: 'standby', reason },
-    message: 'Not running on leader node, skipping.',
-  };
+  logSkippedRun(log, state);
 }
 
 /**

@@ -1,9 +1,9 @@
 import { hash } from 'node:crypto';
-import { readFile } from 'node:fs/promises';
+import { lstat, readFile, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type * as v from 'valibot';
-import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
+import { ignoreMissing, isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
 import type { Log } from '../../base/log.ts';
 import { JsonObject, parse, parseJson } from '../../base/schema.ts';
 import { SnapshotError, toSnapshotError } from '../../errors.ts';
@@ -14,8 +14,7 @@ interface SavedFileDeps {
   path(): Promise<string>;
   readonly owner: LeftoverOwner;
   readonly log: Log;
-  /** Whether another process owns the file now. If so, this process does not write to it. */
-  readonly isReadOnly?: (() => Promise<boolean>) | undefined;
+  readonly isReadOnly?: () => Promise<boolean>;
 }
 
 const checksumOf = (content: object) => hash('sha256', JSON.stringify(content));
@@ -28,7 +27,7 @@ export class SavedFile {
   readonly #deps: SavedFileDeps;
   #latestContent: object | undefined;
   /** Resolves when all writes so far have ended. Each write waits for the previous write. */
-  #writeQueue = Promise.resolve();
+  #writeQueue = Promise.resolve(true);
   /** The path and the content of the last write, so that an unchanged file is not written again. */
   #lastWritten: unknown;
   /** Whether the last write failed. Only the first failure in a row is logged. */
@@ -62,30 +61,35 @@ export class SavedFile {
     }
   }
 
-  async save(content: object): Promise<void> {
+  /** Resolves with whether the file has this content now. */
+  async save(content: object): Promise<boolean> {
     this.#latestContent = content;
     this.#writeQueue = this.#writeQueue.then(() => this.#write(content));
-    await this.#writeQueue;
+    return await this.#writeQueue;
   }
 
-  /** Writes the latest content again, because the file was deleted. */
-  async restore(): Promise<void> {
-    await this.#writeQueue;
-    this.#lastWritten = undefined;
-    if (this.#latestContent) await this.save(this.#latestContent);
+  async isReadOnly(): Promise<boolean> {
+    return (await this.#deps.isReadOnly?.()) ?? false;
   }
 
-  async #write(content: object): Promise<void> {
+  async remove(): Promise<void> {
+    await this.#deps
+      .path()
+      .then(rm)
+      .catch(() => undefined);
+  }
+
+  async #write(content: object): Promise<boolean> {
     // Skip this write if newer content is already waiting in the queue.
-    if (content !== this.#latestContent) return;
-    const { path, owner, log, isReadOnly } = this.#deps;
+    if (content !== this.#latestContent) return false;
+    const { path, owner, log } = this.#deps;
     let file = '';
     try {
       file = await path();
       // Comparing the objects is much faster than comparing their JSON, because most parts are the same
       // objects as before.
-      if (isDeepStrictEqual({ file, content }, this.#lastWritten)) return;
-      if (await isReadOnly?.()) return;
+      if (isDeepStrictEqual({ file, content }, this.#lastWritten) && (await exists(file))) return true;
+      if (await this.isReadOnly()) return false;
       await replaceFile(file, JSON.stringify({ ...content, sum: checksumOf(content) }), owner);
       this.#lastWritten = { file, content };
       this.#hasFailed = false;
@@ -94,5 +98,10 @@ export class SavedFile {
       if (!this.#hasFailed) log.warn(fields, 'cannot save the state; alerts might repeat after a restart');
       this.#hasFailed = true;
     }
+    return !this.#hasFailed;
   }
+}
+
+async function exists(path: string): Promise<boolean> {
+  return (await unlessFileSystemHangs(path, () => ignoreMissing(lstat(path)))) !== undefined;
 }

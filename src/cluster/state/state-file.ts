@@ -72,6 +72,12 @@ export function openStateFile(cluster: Cluster, fingerprint: string, file: Saved
     async load(): Promise<ClusterState> {
       const saved = await file.load(StateFileSchema);
       if (!saved || !('state' in saved)) return initial;
+      // A command with other destinations than the running daemon would miss the daemon's snapshots there.
+      const savedLocations = Object.values(saved.at);
+      const hasOtherLocations = cluster.destinations.some(
+        ({ location }) => !savedLocations.includes(location),
+      );
+      if (hasOtherLocations && (await file.isReadOnly())) return initial;
       const loaded = {
         ...initial,
         ...saved.state,

@@ -2,17 +2,15 @@
 // *firing* until the problem is resolved. There are two kinds of *receivers*: a *target* gets alerts, and a
 // *heartbeat* gets a ping after each snapshot run.
 //
-// - This file checks for alerts regularly, delivers them with retries, and saves which ones were sent.
+// - This file checks for alerts regularly, and delivers them with retries. `alert-file.ts` saves the open ones.
 // - `cluster-alerts.ts` selects the problems that this node has to send alerts about.
 // - `urgent-alerts.ts` finds the alerts that cannot wait for the regular checks, because the interval is short.
 // - `compare-alerts.ts` compares those with what a target has already received.
 // - `message.ts` and `webhook-formats.ts` write the messages.
 // - `targets.ts` creates the receivers from the configuration and calls webhooks. `email.ts` sends email.
 
-import * as v from 'valibot';
 import { anySignal } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
-import type { Parsed } from '../../base/schema.ts';
 import { type Clock, systemClock, waitFor } from '../../base/time/clock.ts';
 import { backoffMs } from '../../base/time/schedule.ts';
 import { MINUTE_MS } from '../../base/units.ts';
@@ -23,13 +21,12 @@ import {
   type Time,
   toFailure,
 } from '../../cluster/state/cluster-state.ts';
-import { SavedFile } from '../../cluster/state/saved-file.ts';
 import { toSnapshotError } from '../../errors.ts';
-import type { LeftoverOwner } from '../../snapshot/leftover.ts';
 import { sentenceOf } from '../problems/problem.ts';
 import { reportsForCluster } from '../problems/reporter.ts';
+import { AlertFile, type AlertFileDeps, type OpenAlerts } from './alert-file.ts';
 import { type ClusterAlerts, findAlerts, localKeyOf } from './cluster-alerts.ts';
-import { compareAlerts, type OpenAlert, OpenAlertSchema } from './compare-alerts.ts';
+import { compareAlerts, type OpenAlert } from './compare-alerts.ts';
 import type { Alert, AlertMessage } from './message.ts';
 import { UrgentAlerts } from './urgent-alerts.ts';
 
@@ -76,10 +73,6 @@ export interface Receivers {
   readonly heartbeats: readonly Heartbeat[];
 }
 
-/** The content of the file with the sent alerts: the unresolved alerts of each target, by the target's ID. */
-const OpenAlertsSchema = v.record(v.string(), v.array(OpenAlertSchema));
-type OpenAlerts = Parsed<typeof OpenAlertsSchema>;
-
 /** A receiver whose last message could not be delivered. */
 interface FailedDelivery {
   readonly failure: Failure;
@@ -99,13 +92,7 @@ const MAX_BACKOFF_MS = 10 * MINUTE_MS;
  */
 type CheckKind = 'regular' | 'urgent' | 'once';
 
-interface NotifierDeps {
-  /**
-   * Returns the path of the file with the sent alerts. A reload of the configuration can change that path.
-   */
-  path(): Promise<string>;
-  readonly owner: LeftoverOwner;
-  readonly log: Log;
+interface NotifierDeps extends AlertFileDeps {
   readonly clock?: Clock;
 }
 
@@ -116,7 +103,7 @@ interface NotifierDeps {
  */
 export class Notifier {
   readonly #deps: Required<NotifierDeps>;
-  readonly #file: SavedFile;
+  readonly #file: AlertFile;
   /** The failed deliveries, by receiver. */
   readonly #failures = new Map<Receiver<never>, FailedDelivery>();
   #receivers: Receivers;
@@ -138,7 +125,7 @@ export class Notifier {
   constructor(receivers: Receivers, { clock = systemClock, ...deps }: NotifierDeps) {
     this.#receivers = receivers;
     this.#deps = { clock, ...deps };
-    this.#file = new SavedFile(deps);
+    this.#file = new AlertFile(deps);
   }
 
   /** Replaces the receivers. A new target gets all unresolved alerts at the next check. */
@@ -150,13 +137,6 @@ export class Notifier {
   /** Ends the backoff of failed deliveries, so that the next check sends the messages that are still due. */
   retryNow(): void {
     this.#failures.clear();
-  }
-
-  /**
-   * Writes the file with the sent alerts again. The daemon calls this after someone has deleted that file.
-   */
-  async restoreFile(): Promise<void> {
-    await this.#file.restore();
   }
 
   /** Call this after each refresh of a cluster's state, with the cluster's shortest interval. */
@@ -197,7 +177,7 @@ export class Notifier {
     const isOnce = kind === 'once';
     const now = this.#deps.clock.now();
     // If the file with the sent alerts is missing, all current alerts count as new.
-    const openAlerts = { ...(this.#openAlerts ?? (await this.#file.load(OpenAlertsSchema))) };
+    const openAlerts = { ...(this.#openAlerts ?? (await this.#file.load())) };
     // After a restart, nothing is known about a cluster until its state has been refreshed once.
     const clusters = states.filter(wasChecked).map((state) => findAlerts(state, now, isOnce));
     // The alerts of a cluster that is absent from `states` are closed as "removed from the configuration".

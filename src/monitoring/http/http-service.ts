@@ -9,7 +9,7 @@
 // This file runs both servers and routes their requests. `listen.ts` opens a port or socket, and `reply.ts`
 // writes a response.
 
-import { lstat, rm } from 'node:fs/promises';
+import { lstat } from 'node:fs/promises';
 import type { IncomingMessage, RequestListener, ServerResponse } from 'node:http';
 import { Semaphore } from '../../base/async/parallel.ts';
 import { NEVER_ABORTED } from '../../base/async/timeout.ts';
@@ -57,15 +57,10 @@ const KEEP_ALIVE_INTERVAL_MS = 3_000;
 const HEALTH_CHECK_PATH = '/-/healthy';
 
 export class HttpService {
-  #socketPath: string;
+  readonly #socketPath: string;
   readonly #source: StatusSource;
   readonly #log: Log;
   #closeControlServer: (() => void) | undefined;
-  /**
-   * These functions stop the former control servers, whose sockets were deleted. Those servers keep running
-   * until `close` is called, so that the commands in progress can finish.
-   */
-  readonly #closeFormerServers: (() => void)[] = [];
   #closePublicServer: (() => void) | undefined;
   /** Lets only one operation at a time open or close the servers. */
   readonly #mutex = new Semaphore(1);
@@ -104,21 +99,9 @@ export class HttpService {
     );
   }
 
-  /** Creates the socket again, after it was deleted or the state directory has moved. */
-  async reopenSocket(path: string): Promise<void> {
-    await this.#mutex.run(NEVER_ABORTED, async () => {
-      if (path !== this.#socketPath) await rm(this.#socketPath).catch(() => undefined);
-      this.#socketPath = path;
-      if (this.#closeControlServer) this.#closeFormerServers.push(this.#closeControlServer);
-      this.#closeControlServer = undefined;
-      await this.#openControlServer();
-    });
-  }
-
   async close(): Promise<void> {
     await this.#mutex.run(NEVER_ABORTED, async () => {
       this.#failures.clear();
-      for (const close of this.#closeFormerServers) close();
       this.#closeControlServer?.();
       this.#closePublicServer?.();
     });

@@ -1,7 +1,7 @@
 // Tests the real program with a state directory that is deleted or has unexpected contents.
 
 import { once } from 'node:events';
-import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
@@ -9,6 +9,7 @@ import {
   createProgramFixture,
   listTree,
   sharedVault,
+  snapshotsIn,
   startIdleDaemon,
 } from '../../support/fixtures/program-fixture.ts';
 import { runInProcess } from '../../support/program/in-process.ts';
@@ -19,25 +20,32 @@ const { vault, role } = await sharedVault();
 /** Deletes a directory. It retries, because the daemon might be saving its state there at the same time. */
 const removeDirectory = (path: string) => rm(path, { recursive: true, maxRetries: 10 });
 
-it('creates the directory again, with its lock, its socket and the saved state', async () => {
+it('saves its state and its alerts, and exits so that it is restarted', async () => {
   const { fixture, program } = await startIdleDaemon(vault.address, role);
   await removeDirectory(fixture.state);
-  await program.line(/event=state_directory_restored/);
-  expect(await listTree(fixture.state)).toEqual(
-    expect.arrayContaining(['daemon-alerts.json', expect.stringMatching(/^state-\w+\.json$/)]),
+  await program.line(/event=state_directory_lost/);
+  // Nothing restarts this process, so it sends an alert.
+  await program.line(/the daemon exits, .* event=problem /);
+  expect((await program.ended).code).toBe(74);
+  const files = await listTree(fixture.state);
+  expect(files).toEqual(['daemon-alerts.json', expect.stringMatching(/^state-\w+\.json$/)]);
+  expect(await readFile(join(fixture.state, files[1]!), 'utf8')).toContain(
+    (await snapshotsIn(fixture.destination))[0],
   );
-  expect((await runProgram(['status', '--config', fixture.config])).code).toBe(0);
-  expect(await runProgram(['--config', fixture.config])).toMatchObject({
-    code: 75,
-    stderr: expect.stringContaining(`process ${program.pid} on`),
-  });
 
-  // A program that cleans up old files might only delete the socket.
+  const next = await runProgram(['--once', '--config', fixture.config]);
+  expect(next).toMatchObject({ code: 0, stderr: expect.stringMatching(/resolved: .* the daemon exits/) });
+});
+
+it('exits without an alert in Kubernetes, even if only its socket is deleted', async () => {
+  const fixture = await createProgramFixture(vault.address, role);
+  const program = startProgram(['--config', fixture.config], { KUBERNETES_SERVICE_HOST: '127.0.0.1' });
+  await program.line(/run done/);
   await rm(join(fixture.state, 'status.sock'));
-  await program.line(/event=state_directory_restored/);
-  expect((await runProgram(['snapshot', '--config', fixture.config])).code).toBe(0);
-  program.signal('SIGTERM');
-  expect((await program.ended).code).toBe(0);
+  expect(await program.ended).toMatchObject({
+    code: 74,
+    stderr: expect.not.stringContaining('event=problem'),
+  });
   expect((await listTree(fixture.state)).filter((name) => name.endsWith('.lock'))).toEqual([]);
 });
 
@@ -56,7 +64,7 @@ it('stops if a second daemon has taken the directory in the meantime', async () 
   );
 });
 
-it('keeps running and retries if it cannot create the directory', async () => {
+it('keeps running while a restart could not create the directory either', async () => {
   const fixture = await createProgramFixture(vault.address, role);
   const parent = join(fixture.directory, 'parent');
   await mkdir(parent);
@@ -67,18 +75,23 @@ it('keeps running and retries if it cannot create the directory', async () => {
   await rename(parent, `${parent}.old`);
   await writeFile(parent, '');
   program.signal('SIGCONT');
-  await program.line(/event=state_directory_lost/);
+  await program.line(/cannot create the deleted state directory, retrying/);
+  program.signal('SIGUSR1');
+  await program.line(/event=run_failed code=spool_failed/);
   await rm(parent);
-  await program.line(/event=state_directory_restored/);
-  expect((await runProgram(['status', '--config', fixture.config])).code).toBe(0);
+  expect((await program.ended).code).toBe(74);
+  expect(await listTree(join(parent, 'state'))).toContain('daemon-alerts.json');
 });
 
 it('starts although its saved alerts have the wrong shape', async () => {
   const fixture = await createProgramFixture(vault.address, role);
   await mkdir(fixture.state, { recursive: true, mode: 0o700 });
-  await writeFile(join(fixture.state, 'daemon-alerts.json'), '{"log":[{"alert":"hvs.secret"}]}');
+  const damageAlerts = () =>
+    writeFile(join(fixture.state, 'daemon-alerts.json'), '{"log":[{"alert":"hvs.secret"}]}');
+  await damageAlerts();
   const { code, stderr } = await runProgram(['--once', '--config', fixture.config]);
   expect(code, stderr).toBe(0);
+  await damageAlerts();
   const program = startProgram(['--config', fixture.config]);
   const warning = await program.line(/event=state_not_loaded/);
   expect(warning).toContain('daemon-alerts.json: is damaged');

@@ -3,7 +3,7 @@
 
 import { once } from 'node:events';
 import { globSync } from 'node:fs';
-import { copyFile, mkdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { copyFile, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { createServer as createHttpServer } from 'node:http';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
@@ -661,12 +661,29 @@ it('stops the last snapshot of a removed cluster when the cluster is added again
   await until('its next snapshot', async () => (await fixture.stored('one')).length === 1);
 });
 
-it.each([
-  'state',
-  'elsewhere',
-])('is still reachable by commands after a reload sets "spool_path" to the directory "%s"', async (path) => {
+it('rejects a reload that moves the state directory, and keeps running in the old one', async () => {
+  const { fixture, host, untilLogged } = await startDaemonWithVault();
+  await fixture.configure({ spool_path: join(fixture.home, 'elsewhere') });
+  host.send('SIGHUP');
+  await untilLogged('event=config_rejected');
+  expect(await readdir(fixture.home)).not.toContain('elsewhere');
+
+  await fixture.configure({ spool_path: join(fixture.home, 'state') });
+  expect((await runJson(fixture, 'status')).problems).toMatchObject([
+    {
+      topic: 'configuration',
+      message: expect.stringContaining('spool_path: a reload cannot move the state directory'),
+      fix: expect.stringContaining(
+        `stop the daemon, move the *.json files from ${join(fixture.home, 'state')}`,
+      ),
+    },
+  ]);
+  expect((await fixture.call(['snapshot'])).code).toBe(0);
+});
+
+it('is still reachable by commands after a reload with the same "spool_path"', async () => {
   const { fixture, host, reload } = await startDaemonWithVault();
-  await fixture.configure({ spool_path: join(fixture.home, path) });
+  await fixture.configure({ spool_path: join(fixture.home, 'state') });
   await reload();
   for (const argv of [['status'], ['accept', 'missing'], ['snapshot']])
     expect((await fixture.call(argv)).stderr).toBe('');

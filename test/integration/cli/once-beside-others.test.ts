@@ -46,10 +46,20 @@ async function startLeader() {
   return { fixture, daemon: daemon.host };
 }
 
+/** Writes a second configuration with the same Vault and state directory, but another destination. */
+async function configureOther(fixture: CliFixture, changes: object = {}) {
+  const path = join(fixture.home, 'other.json');
+  const settings = JSON.parse(await readFile(fixture.config, 'utf8'));
+  const local_storage = { path: fixture.folderOf('other') };
+  await writeFile(path, JSON.stringify({ ...settings, local_storage, ...changes }), { mode: 0o600 });
+  return (command: string) => runCommand([command, '--config', path], { homeDirectory: fixture.home });
+}
+
+const alertFilesIn = ({ home }: CliFixture) => globSync('*alerts.json', { cwd: join(home, 'state') });
 const stateFilesIn = ({ home }: CliFixture) => globSync(join(home, 'state', 'state-*.json'));
 
 describe('--once beside a daemon', () => {
-  it('lets the daemon take the snapshot, and logs the same lines as without it', async () => {
+  it('lets the daemon take the snapshot, and logs its outcome', async () => {
     const { fixture, daemon } = await startLeader();
     const { code, stdout, stderr } = await fixture.call(['--once']);
     expect({ code, stdout }).toEqual({ code: 0, stdout: '' });
@@ -107,22 +117,72 @@ describe('--once beside a daemon', () => {
     expect(result.code).toBe(code);
   });
 
-  it('takes the snapshot itself for another configuration, with a separate state', async () => {
-    const { fixture } = await startLeader();
-    const otherConfig = join(fixture.home, 'other.json');
-    const settings = JSON.parse(await readFile(fixture.config, 'utf8'));
-    const local_storage = { path: fixture.folderOf('other') };
-    await writeFile(otherConfig, JSON.stringify({ ...settings, local_storage, retain: 2 }), { mode: 0o600 });
+  it('logs a destination that has failed, and exits with its code', async () => {
+    const settings = { addr: (await startFakeLeader()).address };
+    const fixture = await createCliFixture({ destinations: ['good', 'bad'], settings });
+    await rm(fixture.folderOf('bad'), { recursive: true, force: true });
+    await writeFile(fixture.folderOf('bad'), '');
+    const alone = await fixture.call(['--once']);
+    await startCheckedDaemon(fixture);
 
-    for (const command of ['--once', '--once', '--once', 'list'])
-      expect(
-        await runCommand([command, '--config', otherConfig], { homeDirectory: fixture.home }),
-      ).toMatchObject({
+    const { code, stderr } = await fixture.call(['--once']);
+
+    expect(stderr).toContain('event=daemon_asked');
+    expect(stderr).toContain(`Successfully created local snapshot to ${fixture.folderOf('good')}/`);
+    expect(stderr).toContain(`Failed to generate local snapshot to ${fixture.folderOf('bad')}`);
+    expect(code).toBe(alone.code);
+    expect(code).not.toBe(0);
+  });
+
+  it('takes the snapshot itself for another configuration, and saves nothing', async () => {
+    const { fixture } = await startLeader();
+    const runOther = await configureOther(fixture, { retain: 2 });
+
+    for (let count = 0; count < 3; count++)
+      expect(await runOther('--once')).toMatchObject({
         code: 0,
+        stderr: expect.stringContaining('event=state_temporary'),
       });
+    expect((await runOther('list')).code).toBe(0);
     expect(await fixture.stored('other')).toHaveLength(2);
     expect(await fixture.stored('local')).toHaveLength(1);
-    expect(stateFilesIn(fixture)).toHaveLength(2);
+    expect(stateFilesIn(fixture)).toHaveLength(1);
+    expect(await readFile(stateFilesIn(fixture)[0]!, 'utf8')).not.toContain(fixture.folderOf('other'));
+    expect(alertFilesIn(fixture)).toEqual(['daemon-alerts.json']);
+  });
+
+  it('alerts about another configuration, without resolving the alerts of the daemon', async () => {
+    const fixture = await createCliFixture({ settings: { addr: (await startFakeLeader()).address } });
+    await fixture.put(2, { manifest: { records: { '00000000-0000-0000-0000-000000000000': 50 } } });
+    await fixture.call(['--once']);
+    await startCheckedDaemon(fixture);
+    const runOther = await configureOther(fixture);
+    expect((await runOther('--once')).stderr).not.toContain('event=problem');
+
+    await rm(join(fixture.folderOf('other'), (await fixture.stored('other'))[0]!));
+
+    expect(await runOther('--once')).toMatchObject({
+      code: 3,
+      stderr: expect.stringMatching(/event=problem .*topic=missing/),
+    });
+    const saved = JSON.parse(await readFile(join(fixture.home, 'state', 'daemon-alerts.json'), 'utf8'));
+    expect(saved.log).toMatchObject([{ alert: { topic: 'mass_deletion' } }]);
+  });
+
+  it('saves nothing even if the daemon stops during the run', async () => {
+    const vault = await startFakeLeader();
+    const fixture = await createCliFixture({ settings: { addr: vault.address } });
+    const daemon = await startCheckedDaemon(fixture);
+    await daemon.until('the first snapshot', async () => daemon.host.stderr.includes('run done'));
+    const { asked, release } = vault.hold(SNAPSHOT_PATH);
+    const running = (await configureOther(fixture))('--once');
+    await asked;
+    daemon.host.send('SIGTERM');
+    await daemon.ended;
+    release();
+
+    expect((await running).code).toBe(0);
+    expect(await readFile(stateFilesIn(fixture)[0]!, 'utf8')).not.toContain(fixture.folderOf('other'));
   });
 
   it('takes the snapshot itself if it cannot ask the daemon, but leaves its state alone', async () => {
@@ -170,6 +230,26 @@ describe('a problem that a new snapshot does not solve', () => {
   });
 });
 
+it('keeps the open alerts of both files of version 2.0, and resolves each once', async () => {
+  const fixture = await createCliFixture({ settings: { addr: (await startFakeLeader()).address } });
+  const inState = (name: string) => join(fixture.home, 'state', name);
+  await fixture.put(2, { manifest: { records: { '00000000-0000-0000-0000-000000000000': 50 } } });
+  expect((await fixture.call(['--once'])).stderr).toMatch(/event=problem .*topic=mass_deletion/);
+  await rename(inState('daemon-alerts.json'), inState('aside'));
+  await fixture.call(['accept', 'mass-deletion', '--yes']);
+  await rm(join(fixture.folderOf('local'), nameHoursAgo(2)));
+  expect((await fixture.call(['--once'])).stderr).toMatch(/event=problem .*topic=missing/);
+  await rename(inState('aside'), inState('once-alerts.json'));
+
+  const { stderr } = await fixture.call(['--once']);
+
+  expect(stderr.match(/event=problem.*?topic=\w+/g)).toEqual([
+    expect.stringMatching(/problem_resolved .*mass_deletion/),
+  ]);
+  expect(alertFilesIn(fixture)).toEqual(['daemon-alerts.json']);
+  expect((await fixture.call(['--once'])).stderr).not.toContain('event=problem');
+});
+
 it('--once waits for another --once, so that both are in the saved state', async () => {
   const vault = await startFakeLeader();
   const fixture = await createCliFixture({ settings: { addr: vault.address } });
@@ -202,4 +282,5 @@ it('watch --once leaves the files of a running watcher alone', async () => {
   await fixture.put(0.05);
   expect(await runJson(fixture, 'watch', '--once')).toMatchObject({ code: 0, rows: [{ snapshots: 2 }] });
   expect(await readFile(stateFilesIn(fixture)[0]!, 'utf8')).not.toContain(nameHoursAgo(0.05));
+  expect(alertFilesIn(fixture)).toEqual(['watcher-alerts.json']);
 });

@@ -111,7 +111,6 @@ const CHANGES: readonly Change[] = [
   { what: 'retain', change: { retain: { last: 24, daily: 14 } } },
   { what: 'frequency', change: { frequency: '2h' } },
   { what: 'a schedule', change: { frequency: '0 * * * *', timezone: 'Europe/Berlin' } },
-  { what: 'spool_path', change: ({ home }) => ({ spool_path: join(home, 'elsewhere') }) },
   {
     what: 'a new destination',
     change: ({ folderOf }) => ({

@@ -16,6 +16,7 @@ import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 import { LEADER, STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import {
   addSnapshot,
   createClusterFixture,
@@ -294,8 +295,8 @@ function createFixture(
     vault.secrets = secrets;
 
     const owner = { host: node, pid: 1, startedMs: 0 };
-    const path = async () => join(directory, 'alerts.json');
-    const notifier = new Notifier({ targets: [target], heartbeats: [] }, { path, owner, log, clock });
+    const saved = ownedDirectory(directory);
+    const notifier = new Notifier({ targets: [target], heartbeats: [] }, { ...saved, owner, log, clock });
     fixture.onRefresh = (state, shortestMs) => notifier.noticeRefresh(state, shortestMs);
     const { loop, stop: stopLoop } = hasSlowRuns
       ? { loop: startLoopWithRunningClock(fixture, [snapshotJob(cluster)]), stop: undefined }

@@ -2,7 +2,6 @@
 // at 12:00. Each daemon waits in two places, its loop and its notifier, so the second argument of
 // `clock.advance` is twice the number of running daemons.
 
-import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import type { ClusterState } from '../../../src/cluster/state/cluster-state.ts';
@@ -11,6 +10,7 @@ import { Notifier, type Receivers } from '../../../src/monitoring/alerts/notifie
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { type FakeVault, LEADER, STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import { createClusterFixture, destinationOf, startLoop } from '../../support/fixtures/cluster-fixture.ts';
 
 const SEALED = new SnapshotError('vault_sealed', 'vault: sealed');
@@ -62,7 +62,7 @@ function createFixture(canary?: typeof CANARY) {
     const { loop, stop } = startLoop(fixture);
 
     const owner = { host: node, pid: 1, startedMs: 0 };
-    const deps = { path: async () => join(fixture.directory, 'alerts.json'), owner, log: fixture.log, clock };
+    const deps = { ...ownedDirectory(fixture.directory), owner, log: fixture.log, clock };
     const stopNotifier = new AbortController();
     const notifying = new Notifier(receivers, deps).run(() => [loop.state], stopNotifier.signal);
     const end = async () => {

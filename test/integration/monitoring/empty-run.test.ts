@@ -1,7 +1,6 @@
 // A snapshot that is requested during a slow upload stores nothing. This test checks that such an empty run
 // sends no heartbeat, which would claim that a snapshot was stored.
 
-import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { unlessAborted } from '../../../src/base/async/timeout.ts';
 import { MINUTE_MS } from '../../../src/base/units.ts';
@@ -9,6 +8,7 @@ import { snapshotJob } from '../../../src/cluster/jobs/snapshot-job.ts';
 import { Notifier, type Ping } from '../../../src/monitoring/alerts/notifier.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import {
   createClusterFixture,
   destinationOf,
@@ -38,10 +38,9 @@ it.each([false, true])('sends one heartbeat per stored snapshot: with a request 
     send: async (ping: Ping) => void pings.push(ping),
   };
   const owner = { host: 'vault-0', pid: 1, startedMs: 0 };
-  const path = join(directory, 'alerts.json');
   const notifier = new Notifier(
     { targets: [], heartbeats: [heartbeat] },
-    { path: async () => path, owner, log, clock },
+    { ...ownedDirectory(directory), owner, log, clock },
   );
 
   await uploadStarted.promise;

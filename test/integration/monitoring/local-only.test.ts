@@ -1,4 +1,3 @@
-import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { MINUTE_MS } from '../../../src/base/units.ts';
 import { logTarget, Notifier } from '../../../src/monitoring/alerts/notifier.ts';
@@ -6,6 +5,7 @@ import { summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import { createClusterFixture, destinationOf, startLoop } from '../../support/fixtures/cluster-fixture.ts';
 
 // This tests a promise in README.md: "If one is overdue or goes missing, you get an alert within one
@@ -27,7 +27,7 @@ it('alerts on a standby if the daemon on the leader has stopped, even if snapsho
   const owner = { host: 'vault-0', pid: 1, startedMs: 0 };
   const receivers = { targets: [logTarget(log)], heartbeats: [] };
   const notifier = new Notifier(receivers, {
-    path: async () => join(directory, 'alerts.json'),
+    ...ownedDirectory(directory),
     owner,
     log,
     clock,

@@ -2,7 +2,6 @@
 // server. The first target that `receiversOf` returns is always the log.
 
 import { createHmac } from 'node:crypto';
-import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { literalSecret } from '../../../src/base/secret.ts';
 import type { Webhook, WebhookFormat } from '../../../src/configuration/keys/formats.ts';
@@ -12,6 +11,7 @@ import type { AlertMessage } from '../../../src/monitoring/alerts/message.ts';
 import { Notifier } from '../../../src/monitoring/alerts/notifier.ts';
 import { createReceivers, type NotificationSettings } from '../../../src/monitoring/alerts/targets.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import { RecordingLog } from '../../support/fakes/recording-log.ts';
 import {
   closeConnection,
@@ -188,10 +188,10 @@ describe('webhooks with the same URL and secret', () => {
    */
   async function createFixture() {
     const receiver = await WebReceiver.start();
-    const path = join(await scratchDirectory(), 'alerts.json');
+    const saved = ownedDirectory(await scratchDirectory());
     const log = new RecordingLog();
     const owner = { host: 'vault-1', pid: 1, startedMs: 0 };
-    const deps = { path: async () => path, owner, log, clock: new FakeClock(NOW.toISOString()) };
+    const deps = { ...saved, owner, log, clock: new FakeClock(NOW.toISOString()) };
 
     const webhookWith = (token: string, format: WebhookFormat = 'json'): Webhook => {
       const headers = new Map([['authorization', literalSecret(token)]]);

@@ -78,8 +78,15 @@ describe('the systemd unit', () => {
     await fixture.system.must('systemctl', 'restart', UNIT);
     await until('a snapshot at the new place', hasSnapshotAtNewPlace);
     // The daemon has started with the unknown key, so that key does not make later reloads fail.
-    await fixture.configure({ ...settings, spool_path: '/var/lib/vault-snapshotd/moved' });
+    await fixture.configure({ ...settings, retain: 7 });
     await fixture.system.must('systemctl', 'reload', UNIT);
+
+    await fixture.configure({ ...settings, spool_path: '/var/lib/vault-snapshotd/moved' });
+    expect((await fixture.system.run('systemctl', 'reload', UNIT)).code).not.toBe(0);
+    expect(await fixture.system.must('journalctl', '-u', UNIT)).toContain(
+      'a reload cannot move the state directory',
+    );
+    await fixture.system.must('systemctl', 'restart', UNIT);
     await fixture.system.must('test', '-S', '/var/lib/vault-snapshotd/moved/status.sock');
   });
 

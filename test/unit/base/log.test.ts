@@ -164,14 +164,4 @@ describe('the log of a cluster', () => {
     log.debug({ event: 'after' }, 'm');
     expect(lines).toEqual([expect.stringContaining('"cluster":"shop","event":"after"')]);
   });
-
-  it('records only its own lines', async () => {
-    const { processLog } = openLog();
-    const { lines } = await processLog.record('', async () => {
-      processLog.root.info({ event: 'process' }, 'm');
-      processLog.forCluster('shop').info({ event: 'other' }, 'm');
-      processLog.forCluster('').info({ event: 'own' }, 'm');
-    });
-    expect(lines).toEqual([{ level: 'info', fields: { event: 'own' }, message: 'm' }]);
-  });
 });

@@ -11,6 +11,7 @@ import type { Alert, AlertMessage } from '../../../src/monitoring/alerts/message
 import { logTarget, Notifier, type Ping, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
 import { summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import { RecordingLog } from '../../support/fakes/recording-log.ts';
 import {
   ACCESS_DENIED,
@@ -29,7 +30,7 @@ import { scratchDirectory } from '../../support/helpers/scratch.ts';
  * set. `createNotifier` returns another notifier with the same state file, as after a restart.
  */
 async function createFixture(directory?: string) {
-  const path = join(directory ?? (await scratchDirectory()), 'alerts.json');
+  const saved = ownedDirectory(directory ?? (await scratchDirectory()));
   const clock = new FakeClock(NOW.toISOString());
   const log = new RecordingLog();
   const messages: AlertMessage[] = [];
@@ -53,7 +54,7 @@ async function createFixture(directory?: string) {
   };
 
   const owner = { host: 'vault-1', pid: 1, startedMs: 0 };
-  const createNotifier = () => new Notifier(receivers, { path: async () => path, owner, log, clock });
+  const createNotifier = () => new Notifier(receivers, { ...saved, owner, log, clock });
 
   /**
    * Returns a summary of each message so far. An alert appears as `+ s3 snapshots` when it fires, as `- s3

@@ -1,0 +1,62 @@
+import { resolve } from 'node:path';
+import type { Log } from '../../base/log.ts';
+import {
+  logNotStored,
+  logOutdatedAlias,
+  logRunFailure,
+  logRunResult,
+  logSkippedRun,
+  logStored,
+  logUnprotected,
+} from '../../cluster/jobs/run-log.ts';
+import { addressOf } from '../../cluster/open.ts';
+import type { ClusterConfiguration } from '../../configuration/load.ts';
+import { ignoreCodes } from '../../errors.ts';
+import { findConfig } from '../clusters/load-configuration.ts';
+import type { CommandContext } from '../context.ts';
+import { askDaemon } from './ask-daemon.ts';
+import { DAEMON_REQUESTS, type DelegatedRun } from './daemon-requests.ts';
+
+/**
+ * Asks the daemon on this host for the snapshot of `--once`, and logs the outcome. Returns undefined if no daemon
+ * with the same configuration is running, or if it hangs or stops.
+ */
+export async function delegateOnce(
+  loaded: ClusterConfiguration,
+  log: Log,
+  context: CommandContext,
+): Promise<DelegatedRun | undefined> {
+  const request = DAEMON_REQUESTS.once({
+    config: resolve(findConfig(context.flags)),
+    address: addressOf(loaded),
+  });
+  // Keep waiting for the daemon after the first Ctrl-C or SIGTERM (`stop`), and only give up on the second
+  // (`abort`). This matches a snapshot that this process takes itself, which can also finish after the first
+  // signal.
+  const response = await ignoreCodes(askDaemon(request, { ...context, stop: context.abort }), 'no_daemon');
+  if (response?.kind !== 'run') return undefined;
+  const { answer } = response.run;
+  if ('code' in answer && (answer.code === 'no_daemon' || answer.code === 'stopped')) return undefined;
+
+  log.info({ event: 'daemon_asked' }, 'asked the daemon on this host; its log has the details');
+  logOutcome(log, response);
+  return response;
+}
+
+function logOutcome(log: Log, { run: { answer }, node, destinations }: DelegatedRun): void {
+  if ('code' in answer) {
+    const wasSkipped = node ? logSkippedRun(log, node) : answer.code === 'standby';
+    if (!wasSkipped) logRunFailure(log, answer);
+    return;
+  }
+  const placeOf = (destination: string) =>
+    destinations.find(({ name }) => name === destination) ?? { kind: destination, location: destination };
+  for (const { destination, location, size, protection_error, alias_error } of answer.stored) {
+    const itsLog = log.child({ destination });
+    logStored(itsLog, { ...placeOf(destination), location }, { size });
+    if (protection_error) logUnprotected(itsLog, { err: protection_error });
+    if (alias_error) logOutdatedAlias(itsLog, { err: alias_error });
+  }
+  for (const [name, error] of Object.entries(answer.errors)) logNotStored(log, name, placeOf(name), error);
+  logRunResult(log, answer);
+}

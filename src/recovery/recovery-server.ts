@@ -55,7 +55,6 @@ interface UploadOutcome {
   readonly isSent: boolean;
 }
 
-/** A connection to a server, together with the signal that cancels all of its requests. */
 export class RecoveryServer {
   /** The underlying connection. Whoever has opened it must close it. */
   readonly server: Server;
@@ -70,7 +69,6 @@ export class RecoveryServer {
     return this.server.endpoint.address;
   }
 
-  /** Returns an error whose message begins with the name of this server. */
   makeError(code: ErrorCode, fact: string, advice?: string): SnapshotError {
     const name = this.address.startsWith('unix:') ? 'isolated server' : `vault: ${this.address}`;
     return new SnapshotError(code, `${name}: ${fact}`, { advice });
@@ -145,7 +143,6 @@ export class RecoveryServer {
     }
   }
 
-  /** Lets the token look itself up, to find out whether the server accepts it. */
   async checkToken(token: Secret): Promise<TokenState> {
     const lookup = this.run({ ...api.lookUpOwnToken(), token, timeoutMs: POLL_REQUEST_TIMEOUT_MS });
     try {
@@ -158,14 +155,12 @@ export class RecoveryServer {
     }
   }
 
-  /** Returns whether the server is unsealed and is the active node. */
   async isActive(): Promise<boolean> {
     const request = this.run({ ...api.health(), timeoutMs: POLL_REQUEST_TIMEOUT_MS });
     const health = await ignoreFailure(request, this.signal);
     return health !== undefined && !health.sealed && !health.standby;
   }
 
-  /** Waits until the server is unsealed and is the active node. */
   async awaitActive(timeoutMs: number, timeoutError: () => SnapshotError): Promise<void> {
     const check = async () => {
       if (await this.isActive()) return 'active';
@@ -185,7 +180,6 @@ export class RecoveryServer {
       throw this.makeError('restore_failed', 'was removed by the source cluster', REMOVED_ADVICE);
   }
 
-  /** Tries to unseal the server until it has either accepted or rejected the keys. */
   async awaitUnseal(
     keys: readonly Secret[],
     timeoutMs: number,
@@ -209,7 +203,6 @@ export class RecoveryServer {
     }
   }
 
-  /** Resets any unfinished attempt to unseal the server, then sends as many keys as the server needs. */
   async #enterKeys(keys: readonly Secret[]): Promise<UnsealOutcome> {
     const { t: threshold } = await this.run({ ...api.resetUnsealing(), timeoutMs: SLOW_REQUEST_TIMEOUT_MS });
     const neededKeys = keys.slice(0, threshold);
@@ -294,7 +287,6 @@ export class RecoveryServer {
   }
 }
 
-/** Returns the response, or undefined if the server is unavailable, for example during a restart. */
 async function ignoreUnavailable<Result>(response: Promise<Result>): Promise<Result | undefined> {
   return await ignoreCodes(response, 'vault_unreachable', 'vault_error', 'vault_no_leader', 'vault_sealed');
 }

@@ -34,7 +34,6 @@ export type SoftwareCheck = (software: ServerSoftware) => void;
 interface BootstrapSettings {
   /** The snapshot's unseal keys. With auto-unseal, none are needed. */
   readonly keys: readonly Secret[];
-  /** The path of the file that exists until the bootstrap is complete, so that a killed run can continue. */
   readonly progressPath: string;
   /** The other new nodes. With auto-unseal, they can join before the restore, and can become the leader. */
   readonly peers?: readonly RecoveryServer[];
@@ -43,7 +42,6 @@ interface BootstrapSettings {
   readonly print?: (line: string) => void;
 }
 
-/** The server that is being bootstrapped, and the other new nodes. */
 interface Nodes {
   readonly server: RecoveryServer;
   readonly peers: readonly RecoveryServer[];
@@ -79,7 +77,6 @@ export async function checkServer(
   checkSoftware?.(software);
 }
 
-/** Restores the snapshot into the server, and waits until the cluster from the snapshot is active. */
 export async function bootstrapServer(
   server: RecoveryServer,
   snapshot: Snapshot,
@@ -205,9 +202,6 @@ async function initializeIfEmpty(
 /** This timeout is long, because the server might have a slow disk. */
 const INITIALIZE_TIMEOUT_MS = 10 * 60_000;
 
-/**
- * Initializes the server. The server responds with new keys, which are saved in the progress file.
- */
 async function initializeServer(
   server: RecoveryServer,
   { seal }: Snapshot,
@@ -354,7 +348,6 @@ function notAppliedError(server: RecoveryServer): SnapshotError {
 const OTHER_KMS_ADVICE =
   'set the right key in its "seal" stanza, empty its data directory, and run this again';
 
-/** Unseals the server if it uses Shamir keys, waits for an active node, and checks that node's cluster ID. */
 async function unsealRestoredServer(
   nodes: Nodes,
   snapshot: Snapshot,

@@ -29,7 +29,6 @@ import {
   restoreSelected,
 } from './restore-selected.ts';
 
-/** The connections to the nodes of the new cluster. */
 export interface NewNodes extends Pick<BootstrapJob, 'server' | 'peers'> {
   /**
    * The URL of `server`, as the operator has written it. The names of the lock file and of the file that
@@ -40,7 +39,6 @@ export interface NewNodes extends Pick<BootstrapJob, 'server' | 'peers'> {
 
 export type BootstrapOutcome = BootstrapResult | { readonly state: 'nothing to do'; readonly reason: string };
 
-/** Connects to the server that is to be bootstrapped and to its peers, and disconnects after `work`. */
 export async function withNewNodes<Result>(
   { values: { addr, tls } }: Recovery['loaded'],
   { peerUrls = [] }: BootstrapOptions,
@@ -173,7 +171,6 @@ async function findReasonToJoin({ recovery, server, options }: BootstrapJob): Pr
 
 const DEFAULT_RESPONSE_TIMEOUT_MS = 10_000;
 
-/** Waits until the node responds, and returns its seal status. With `--wait`, that can take up to an hour. */
 async function awaitResponse(node: RecoveryServer, { wait }: BootstrapOptions): Promise<SealStatus> {
   const timeoutMs = wait ? HOUR_MS : DEFAULT_RESPONSE_TIMEOUT_MS;
   return await node.awaitStatus(timeoutMs, 'start the server, or add --wait');

@@ -90,7 +90,6 @@ export async function readNodeState(node: RecoveryServer): Promise<'empty' | 'in
   }
 }
 
-/** Returns the peer that leads this server's cluster, or the server itself if no peer does. */
 export async function findLeadingNode(
   server: RecoveryServer,
   peers: readonly RecoveryServer[],

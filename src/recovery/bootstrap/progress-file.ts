@@ -42,10 +42,6 @@ export async function writeTemporaryKeys(
   await writeFile(progressPath, [rootToken, ...keys].join('\n'), { flush: true });
 }
 
-/**
- * Returns the keys that a bootstrap has saved in its progress file, or undefined if that file is missing or
- * empty.
- */
 export async function readTemporaryKeys(progressPath: string): Promise<TemporaryKeys | undefined> {
   const text = (await ignoreMissing(readFile(progressPath, 'utf8'))) ?? '';
   const [token, ...keys] = text.split('\n').map((line) => new Secret(line));
@@ -53,9 +49,9 @@ export async function readTemporaryKeys(progressPath: string): Promise<Temporary
 }
 
 /**
- * Returns the error for a server that is initialized, although the bootstrap has saved no keys in its progress file
- * file. Either the response to our `sys/init` request was lost, or the request itself was lost and the server
- * has since become part of a real cluster.
+ * Returns the error for a server that is initialized, although the bootstrap has saved no keys in its
+ * progress file. Either the response to our `sys/init` request was lost, or the request itself was lost and
+ * the server has since become part of a real cluster.
  */
 export function describeMissingKeys(server: RecoveryServer, progressPath: string): SnapshotError {
   const advice = `check whether the server has joined a cluster, or whether someone has initialized it. If so, keep its data, and delete ${progressPath}. Only if neither has happened, move its data directory aside and start over`;

@@ -18,14 +18,12 @@ import {
   type SoftwareCheck,
 } from './bootstrap-server.ts';
 
-/** The flags of `bootstrap`. */
 export interface BootstrapOptions extends SnapshotSelector {
   /** The URLs of all new nodes, from `--peers`. Only the first node creates the cluster. */
   readonly peerUrls: readonly string[] | undefined;
   /** The product that the new server is expected to run, if that is not the snapshot's product. */
   readonly product?: string;
   readonly dryRun?: boolean;
-  /** Whether the bootstrap runs unattended, in a container beside the node. */
   readonly sidecar?: boolean;
   /** Whether to wait for the nodes to start, and for the operator to unseal the server. */
   readonly wait?: boolean;
@@ -33,11 +31,8 @@ export interface BootstrapOptions extends SnapshotSelector {
 
 export interface BootstrapJob {
   readonly recovery: Recovery;
-  /** The server that becomes the new cluster. */
   readonly server: RecoveryServer;
-  /** The other new nodes. */
   readonly peers: readonly RecoveryServer[];
-  /** The path of the file that exists while the bootstrap is incomplete. */
   readonly progressPath: string;
   readonly options: BootstrapOptions;
   /**
@@ -98,10 +93,7 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
   }
 }
 
-/**
- * Returns the rules for choosing the snapshot. `candidateList` lists the snapshots at the destinations. That
- * list is undefined if the operator has used `--snapshot` or `--before`.
- */
+/** `candidateList` is undefined if the operator has used `--snapshot` or `--before`. */
 function makeChoiceRules(
   { recovery, options }: BootstrapJob,
   candidateList: CandidateList | undefined,
@@ -132,7 +124,6 @@ function tryKeys({ unseal: { keys } }: Recovery, { summary }: Snapshot): void {
   if (type === 'shamir' && keys.length >= threshold) openBarrier(summary, keys);
 }
 
-/** Returns a check that refuses a switch between Vault and OpenBao, unless `--product` asks for it. */
 function makeProductCheck({ manifest }: Snapshot, options: BootstrapOptions): SoftwareCheck {
   const sourceProduct = manifest?.product;
   return ({ product }) => {
@@ -143,10 +134,7 @@ function makeProductCheck({ manifest }: Snapshot, options: BootstrapOptions): So
   };
 }
 
-/**
- * The timeout for connecting to a node of the old cluster. It is short, because lost nodes never respond, and
- * a recovery should not wait for them.
- */
+/** This timeout is short, because lost nodes never respond, and a recovery should not wait for them. */
 const CONNECT_TIMEOUT_MS = 2_000;
 
 /**
@@ -173,10 +161,6 @@ async function checkSourceCluster({ recovery, options }: BootstrapJob, { summary
   if (!(await recovery.confirm('Continue?'))) throw new SnapshotError('refused', 'not confirmed', { advice });
 }
 
-/**
- * Restores the snapshot. If there are too few keys and `--wait` is set, waits until someone unseals the
- * server.
- */
 async function restoreAndUnseal(
   { recovery, server, peers, progressPath, options }: BootstrapJob,
   snapshot: Snapshot,

@@ -20,18 +20,15 @@ import { findOwnPeer, findReasonToWait, readNodeState } from './peers.ts';
 import { describeMissingKeys, progressFilePath, readTemporaryKeys } from './progress-file.ts';
 import { type BootstrapJob, type BootstrapOptions, restoreSelected } from './restore-selected.ts';
 
-/** What the sidecar needs from the command that runs it. */
 export interface SidecarContext {
   readonly options: BootstrapOptions & { readonly peerUrls: readonly string[] };
   readonly host: Host;
-  /** This signal aborts when the pod is asked to stop. */
   readonly signal: AbortSignal;
   /**
    * Reads the configuration. Each attempt calls this, so that a correction takes effect without a restart of
    * the pod.
    */
   loadConfiguration(): Promise<Recovery['loaded']>;
-  /** Opens the destinations and reads the keys, and closes the destinations after `work`. */
   withRecovery<Result>(
     configuration: Recovery['loaded'],
     work: (recovery: Recovery) => Promise<Result>,
@@ -106,7 +103,7 @@ async function attemptBootstrap(context: SidecarContext): Promise<AttemptOutcome
       await rm(progressPath);
       return { state: 'done', message: `nothing to do: ${ownUrl} already has the snapshot` };
     }
-    // Remove the progress file of an interrupted bootstrap if the node is empty. If the progress file stayed and the node
+    // Remove the progress file of an interrupted bootstrap if the node is empty. If it stayed and the node
     // later joined a cluster, the sidecar would mistake that cluster for an incomplete bootstrap.
     if (state === 'empty' && hasProgressFile) await rm(progressPath, { force: true });
 
@@ -126,7 +123,6 @@ async function attemptBootstrap(context: SidecarContext): Promise<AttemptOutcome
   }
 }
 
-/** Returns why the sidecar must not change its node right now, or undefined if it can. */
 async function findObstacle(
   server: RecoveryServer,
   state: 'empty' | 'initialized',

@@ -30,13 +30,12 @@ const RestoredCanarySchema = v.object({ value: v.string(), round_id: v.string() 
 /** Only the paths of the mounts are parsed, so that an unusual entry does not fail the drill. */
 const MountPathsResponse = v.object({ data: JsonObject });
 
-/** Reads the canary, the secret that the daemon writes before each snapshot, and returns its fields. */
 type CanaryReader = (canary: CanaryPath) => Promise<unknown>;
 
 /**
- * Throws unless the snapshot contains the canary value that its manifest records. The canary is a secret that
- * the daemon writes before each snapshot. Returns when it was written, or undefined if the snapshot needs no
- * canary. An error never contains the value that was found instead.
+ * Throws unless the snapshot contains the canary value that its manifest records. Returns when it was
+ * written, or undefined if the snapshot needs no canary. An error never contains the value that was found
+ * instead.
  */
 export async function checkCanary(
   recovery: Recovery,
@@ -55,14 +54,9 @@ export async function checkCanary(
   return new Date(Number(expected.value) * 1000);
 }
 
-/**
- * Returns the path and value of the canary secret, as the snapshot's manifest records them. Returns undefined
- * if the snapshot needs no canary. Throws `not_found` if the manifest lacks the configured canary.
- */
 export function findExpectedCanary({ loaded }: Recovery, { name, manifest }: Snapshot) {
   const { canary } = loaded.values;
-  // `restore` and `recover` save the cluster's state in a "safety snapshot" before they change anything. Such
-  // a snapshot is taken without writing the canary first.
+  // A safety snapshot is taken without writing the canary first.
   const isSafetySnapshot =
     manifest?.reason === 'before a restore' || manifest?.notes.includes(NO_CANARY_NOTE);
   if (!canary || isSafetySnapshot) return undefined;
@@ -79,7 +73,6 @@ export function findExpectedCanary({ loaded }: Recovery, { name, manifest }: Sna
   );
 }
 
-/** Returns a function that reads the canary from a server that has restored the snapshot. */
 export function makeServerCanaryReader(server: RecoveryServer, token: Secret): CanaryReader {
   const ask: VaultRequest = (call) => server.call({ ...call, token });
   return async (canary) => {
@@ -105,7 +98,6 @@ export function makeFileCanaryReader({ unseal, signal }: Recovery, snapshot: Sna
   };
 }
 
-/** Tries to read each path, and returns an error for each path that cannot be read. */
 export async function findUnreadablePaths(
   paths: readonly string[],
   server: RecoveryServer,
@@ -129,9 +121,7 @@ export async function findUnreadablePaths(
 }
 
 interface MountReport {
-  /** The number of secrets engines and auth methods that have responded. */
   mountCount: number;
-  /** The mounts whose plugin the server cannot load. */
   readonly brokenMounts: { readonly path: string; readonly advice: string }[];
   /** A warning for each mount or namespace that might work, but could not be checked. */
   readonly uncheckedWarnings: Note[];
@@ -157,9 +147,6 @@ const DENIED_TABLE_WARNING = {
 const NO_RESPONSE_ADVICE =
   'run the drill again. If this happens again, test the mount in "vault-snapshotd shell"';
 
-/**
- * Sends a request to every secrets engine and auth method in all namespaces, and reports which ones respond.
- */
 export async function checkMounts(server: RecoveryServer, token: Secret): Promise<MountReport> {
   const report: MountReport = {
     mountCount: 0,
@@ -172,7 +159,6 @@ export async function checkMounts(server: RecoveryServer, token: Secret): Promis
   return report;
 }
 
-/** Adds the mounts of a namespace to the report, and then those of its child namespaces. */
 async function checkNamespace(access: NamespaceAccess, report: MountReport): Promise<void> {
   const { server, token, namespace } = access;
   try {

@@ -12,10 +12,8 @@ import { latestDrill } from '../../cluster/state/cluster-state.ts';
 import { SnapshotError, throwIfAborted } from '../../errors.ts';
 
 interface DrillJobOptions {
-  /** When drills run, from the configuration key "drill_schedule". */
   readonly rule: ScheduleRule;
   readonly host: Host;
-  /** The path of the configuration file. */
   readonly path: string;
   /** The name of the cluster in the configuration file, or undefined if the cluster has no name there. */
   readonly name: string | undefined;
@@ -44,7 +42,6 @@ export function drillJob(options: DrillJobOptions): Job {
   };
 }
 
-/** Runs `drill --json`, and returns its output. */
 async function runDrillCommand({ host, path, name }: DrillJobOptions, signal: AbortSignal): Promise<string> {
   const [program = '', ...programArgs] = host.command;
   const args = [...programArgs, 'drill', '--json', '--config', path];
@@ -69,7 +66,6 @@ const DrillOutputSchema = v.object({
   ),
 });
 
-/** Returns the worst error in the output of the command, or undefined if the drill has succeeded. */
 function findWorstError(output: string): SnapshotError | undefined {
   const result = tryParse(DrillOutputSchema, parseJson(output));
   if (!result)

@@ -31,12 +31,10 @@ export interface DrillFindings {
   readonly canary?: string | undefined;
   /** The number of secrets engines and auth methods that have responded. */
   readonly mounts?: number;
-  /** The product and version of the isolated server. */
   readonly server?: string;
 }
 
 export interface DrillResult {
-  /** The snapshot of the drill, or undefined if none could be read. */
   readonly snapshot: Snapshot | undefined;
   /** The name of the snapshot that the drill has tried to read. It is known even if every copy is damaged. */
   readonly attemptedName: string | undefined;
@@ -45,7 +43,6 @@ export interface DrillResult {
    * set.
    */
   readonly findings: DrillFindings | undefined;
-  /** The worst problem of the drill, or undefined if it has succeeded. */
   readonly error: SnapshotError | undefined;
   readonly seconds: DrillRecord['seconds'];
   /**
@@ -142,7 +139,6 @@ function makeRecord(
   return { ...record, latest: updateStatus(previousStatus, snapshotName, result, record) };
 }
 
-/** Returns whether this host is one of the nodes that the snapshot lists. */
 function isNodeOfCluster(hostname: string, snapshot: Snapshot | undefined): boolean {
   const localNames = [hostname, ...thisHost.localAddresses()];
   const nodeAddresses = snapshot?.summary.meta.servers.flatMap(({ address = [] }) => address) ?? [];

@@ -20,14 +20,12 @@ import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';
 
-/** The flags of `drill`. */
 export interface DrillOptions extends SnapshotSelector {
   /**
    * With `--all`, each destination gets a separate drill. Otherwise, a single drill reads from any
    * destination.
    */
   readonly all?: boolean;
-  /** The Vault or OpenBao binary to test instead of the usual binary, for example before an upgrade. */
   readonly rehearse?: string;
 }
 
@@ -56,7 +54,6 @@ class DrillProgress {
   readonly damagedCopies: Note[] = [];
 }
 
-/** Runs the drills of one cluster, and returns a report for each. */
 export async function drillCluster(
   beforeKeys: Recovery,
   options: DrillOptions,
@@ -109,7 +106,6 @@ async function checkBeforeKeys(
 const NOT_IN_SNAPSHOT_REMINDER =
   "back these up separately: the server's configuration, its plugins, and any keys in an HSM";
 
-/** Runs one drill, and stores its record at each destination. */
 export async function drillSnapshot(recovery: Recovery, selector: SnapshotSelector): Promise<DrillReport> {
   const progress = new DrillProgress();
   try {
@@ -124,7 +120,6 @@ export async function drillSnapshot(recovery: Recovery, selector: SnapshotSelect
   return await recordDrill(recovery, selector, progress);
 }
 
-/** Returns the rules for choosing the snapshot. Each unusable copy is recorded in `progress`. */
 function makeChoiceRules(selector: SnapshotSelector, progress: DrillProgress): ChoiceRules {
   return {
     ...selector,
@@ -165,10 +160,7 @@ async function restoreAndInspect(
   }
 }
 
-/**
- * Converts the error that ended a drill to a problem for the report. Throws instead if the error is a bug in
- * this program, or if the drill was stopped.
- */
+/** Throws if the error is a bug in this program, or if the drill was stopped. */
 function describeFailure(
   thrown: unknown,
   { destinations, signal }: Recovery,
@@ -192,7 +184,6 @@ function describeChoice({ skipped, doubt }: Snapshot): readonly Note[] {
   return problems;
 }
 
-/** Stores the record of a drill at each destination, and returns the report. */
 async function recordDrill(
   recovery: Recovery,
   selector: SnapshotSelector,
@@ -227,7 +218,6 @@ async function recordDrill(
   return { restored, totalSeconds: seconds.total, problems };
 }
 
-/** Returns the error for the record of the drill, or undefined if the drill has only found warnings. */
 function findWorstError({ snapshot, damagedCopies, problems }: DrillProgress): SnapshotError | undefined {
   // If no copy could be read, record a damaged copy as the cause. The first error in `problems` might only be
   // an outage of another destination, which would hide the damage.

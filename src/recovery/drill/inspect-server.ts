@@ -14,7 +14,6 @@ import {
 import type { DrillFindings } from './drill-result.ts';
 import { describeSealedCanary, describeUncheckedNamespace } from './sealed-namespaces.ts';
 
-/** An isolated server that has restored a snapshot, and a token for it. */
 interface RestoredServer {
   readonly recovery: Recovery;
   readonly snapshot: Snapshot;
@@ -64,8 +63,8 @@ export async function inspectRestoredServer(
 }
 
 /**
- * Checks the canary, the secret that the daemon writes before each snapshot, and returns when it was written.
- * If the daemon wrote no canary before this snapshot, that is only a warning.
+ * Returns when the canary was written. If the daemon wrote no canary before this snapshot, that is only a
+ * warning.
  */
 async function checkCanaryOnServer(
   { recovery, snapshot, server, token }: RestoredServer,

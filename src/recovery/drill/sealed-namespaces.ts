@@ -14,7 +14,6 @@ export function describeUncheckedNamespace(namespace: string): Note {
   };
 }
 
-/** Returns a warning if the canary is in one of the sealed namespaces, where it cannot be checked. */
 export function describeSealedCanary(
   canary: CanaryPath | undefined,
   sealedNamespaces: readonly string[],

@@ -10,28 +10,22 @@ import { readCapabilities } from '../secrets/read-capabilities.ts';
 import type { Snapshot } from '../select/choose.ts';
 import { describeOtherCluster, type RestoreTarget } from './target.ts';
 
-/** The result of checking one precondition of a restore, such as the health of the cluster. */
 export interface Guard {
   readonly name: 'cluster' | 'seal' | 'version' | 'age' | 'health' | 'safety snapshot';
-  /** What the check has found, in words for the operator. */
   readonly finding: string;
-  /** The reason to refuse the restore. It is undefined if the condition holds. */
   readonly error?: SnapshotError;
 }
 
 interface GuardOptions {
   readonly now: Date;
-  /** The operator accepts losing the writes of this period. */
   readonly maxLossMs: number;
   readonly skipsSafetySnapshot: boolean;
-  /** Whether there is a destination that can store the safety snapshot. */
   readonly hasDestination: boolean;
 }
 
 /**
- * Checks the preconditions of a restore. Passing them does not prove that the snapshot is from this cluster:
- * `requireSameCluster` proves that later. The checks `cluster` and `seal` only appear in the result if they
- * fail.
+ * Passing the guards does not prove that the snapshot is from this cluster: `requireSameCluster` proves that
+ * later. The checks `cluster` and `seal` only appear in the result if they fail.
  */
 export function checkGuards(
   snapshot: Snapshot,
@@ -74,17 +68,11 @@ function checkSeal({ seal }: Snapshot, { cluster }: RestoreTarget): Guard | unde
   return refuse('seal', finding, `bootstrap an empty server with the seal "${snapshotSeal}"`);
 }
 
-/**
- * The advice for a Vault snapshot on OpenBao, or the reverse. The key is the product that the cluster runs.
- */
 const OTHER_PRODUCT_ADVICE = {
   openbao: 'bootstrap an empty server with "vault-snapshotd bootstrap --product openbao"',
   vault: 'restore it to an OpenBao cluster: Vault cannot open it',
 } as const;
 
-/**
- * Refuses a Vault snapshot on OpenBao, the reverse, and a snapshot from a newer version than the cluster's.
- */
 function checkVersion({ summary, manifest, claim }: Snapshot, { cluster }: RestoreTarget): Guard {
   const { product, server_version: version } = cluster;
   const snapshotVersions = manifest ? [manifest.server_version] : summary.versions;
@@ -100,7 +88,6 @@ function checkVersion({ summary, manifest, claim }: Snapshot, { cluster }: Resto
   return { name: 'version', finding: `${product} ${version}` };
 }
 
-/** Refuses a snapshot that would lose more writes than the operator has accepted. */
 function checkAge({ takenAt, summary }: Snapshot, { now, maxLossMs }: GuardOptions): Guard {
   // Use the earlier of two times: the time in the file name, and the time inside the archive. A renamed file
   // could otherwise look more recent than it is.
@@ -111,7 +98,6 @@ function checkAge({ takenAt, summary }: Snapshot, { now, maxLossMs }: GuardOptio
   return refuse('age', finding, `to accept that, add --lose ${Math.ceil(lossMs / HOUR_MS)}h`);
 }
 
-/** Refuses a cluster with an unhealthy node, or whose health the token cannot read. */
 function checkHealth({ nodeIds, unhealthyNodes }: RestoreTarget): Guard {
   const nodeCount = formatCount(nodeIds.length, 'node');
   if (unhealthyNodes === undefined) {
@@ -123,7 +109,6 @@ function checkHealth({ nodeIds, unhealthyNodes }: RestoreTarget): Guard {
   return refuse('health', `not healthy: ${unhealthyNodes.join(', ')}`, advice);
 }
 
-/** Refuses the restore if it needs a safety snapshot, but has nowhere to store one. */
 function checkSafetySnapshot({ skipsSafetySnapshot, hasDestination }: GuardOptions): Guard {
   const name = 'safety snapshot';
   if (skipsSafetySnapshot)

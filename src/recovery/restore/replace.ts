@@ -21,7 +21,6 @@ import type { Snapshot } from '../select/choose.ts';
 import { withCanaryAccess } from '../select/live-canary.ts';
 import type { RestoreTarget } from './target.ts';
 
-/** A token that is newer than the snapshot, so that it becomes invalid when the cluster is restored. */
 export interface ProofToken {
   readonly token: Secret;
   /**
@@ -33,10 +32,7 @@ export interface ProofToken {
 
 const PROOF_TOKEN_TTL = '6h';
 
-/**
- * Creates the "proof token": a new token that no snapshot contains, so that it stops working exactly when the
- * restore succeeds. It is a child of the operator's token. Throws if the new token cannot look itself up.
- */
+/** The proof token is a child of the operator's token. Throws if the new token cannot look itself up. */
 export async function createProofToken({ server, token }: RestoreTarget): Promise<ProofToken> {
   const settings = {
     policies: ['default'],
@@ -62,9 +58,9 @@ export async function createProofToken({ server, token }: RestoreTarget): Promis
 }
 
 /**
- * Uploads the snapshot, and waits until the cluster's old state is gone. Then it reads the canary, a secret
- * whose value identifies each snapshot. Returns undefined if the canary confirms that the cluster has this
- * snapshot, or else the reason for the doubt. Every error says what is known about the cluster's state.
+ * Uploads the snapshot, and waits until the cluster's old state is gone. Then it reads the canary. Returns
+ * undefined if the canary confirms that the cluster has this snapshot, or else the reason for the doubt.
+ * Every error says what is known about the cluster's state.
  */
 export async function replaceState(
   recovery: Recovery,
@@ -110,8 +106,8 @@ function isRefusalByVault({ code, httpStatus = 0 }: SnapshotError): boolean {
 }
 
 /**
- * Waits until the cluster rejects `proof`, a token that only exists in the state from before the restore.
- * Throws if the cluster keeps accepting that token for `graceMs`. `failure` is the upload's error, if any.
+ * Waits until the cluster rejects `proof`. Throws if the cluster keeps accepting that token for `graceMs`.
+ * `failure` is the upload's error, if any.
  */
 async function awaitOldStateGone(
   recovery: Recovery,
@@ -186,9 +182,8 @@ class Unsealer {
 
 /**
  * Checks that the cluster has our snapshot, and not a snapshot that another host has restored at the same
- * time. It reads the canary, a secret whose value identifies each snapshot. Returns undefined if the canary
- * matches, or the reason if the canary cannot tell. Throws if the canary is still another snapshot's after
- * `graceMs`.
+ * time. It reads the canary. Returns undefined if the canary matches, or the reason if the canary cannot
+ * tell. Throws if the canary is still another snapshot's after `graceMs`.
  */
 async function compareCanary(
   recovery: Recovery,
@@ -248,7 +243,6 @@ async function requireKvEngine(
     throw new SnapshotError('refused', "the canary's mount in the manifest is not a KV secrets engine");
 }
 
-/** Returns the error for a cluster that has provably kept its old state. */
 function explainUnchangedState({ server }: RestoreTarget, failure: SnapshotError | undefined): SnapshotError {
   const reason = failure?.message ?? 'it did not apply the snapshot';
   return new SnapshotError('refused', `${server.address}: nothing was changed: ${reason}`, {
@@ -268,10 +262,6 @@ function adviseOnFailedUpload({ httpStatus, code, advice }: SnapshotError): stri
   return advice;
 }
 
-/**
- * Rewords an error to say that the cluster could have its old or its restored state, and how the operator can
- * find out which.
- */
 function explainUnknownState(
   error: SnapshotError,
   { server, cluster }: RestoreTarget,

@@ -27,7 +27,6 @@ import { createProofToken, replaceState } from './replace.ts';
 import { keepForAWeek, saveCurrentState } from './safety-snapshot.ts';
 import { findCloneEvidence, inspectTarget, type RestoreTarget, requireSameCluster } from './target.ts';
 
-/** The flags of `restore`. */
 export interface RestoreOptions extends SnapshotSelector, ThresholdRules {
   /** The operator accepts losing the writes of this many milliseconds. The default is a day. */
   readonly lose?: number;
@@ -35,9 +34,7 @@ export interface RestoreOptions extends SnapshotSelector, ThresholdRules {
   readonly safetySnapshot?: boolean;
 }
 
-/** What a restore needs from the person who runs it. */
 export interface RestoreOperator {
-  /** Returns the operator's own Vault token. */
   readToken(): Promise<Secret>;
   /** Shows the plan, and throws unless the operator confirms it. */
   confirmPlan(plan: RestorePlan): Promise<void>;
@@ -45,7 +42,6 @@ export interface RestoreOperator {
 
 /** Takes the regular snapshots before and after a restore, either through a daemon or in this process. */
 export interface SnapshotTaker {
-  /** Asks a daemon on this host for a snapshot. Returns its name, or undefined if no daemon has taken one. */
   askDaemon(clusterId: string, request: ManualSnapshot): Promise<string | undefined>;
   /** Takes a snapshot with this configuration, as `vault-snapshotd snapshot` does without a daemon. */
   takeSnapshot(
@@ -69,7 +65,6 @@ export interface RestoreRequest {
   readonly progress: RestoreProgress;
 }
 
-/** Which snapshot would replace the data of which cluster, and the result of each precondition ("guard"). */
 export interface RestorePlan {
   readonly snapshot: Snapshot;
   readonly target: RestoreTarget;
@@ -83,24 +78,18 @@ export interface CompletedRestore {
   readonly durationMs: number;
   /** Whether the cluster was rekeyed after the snapshot, so that the restore has brought back older keys. */
   readonly wasRekeyed: boolean;
-  /** Whether the restored cluster rejects the operator's token. */
   readonly isTokenRejected: boolean;
-  /** The name of the snapshot that can undo the restore, or undefined with `--no-safety-snapshot`. */
   readonly safetySnapshotName: string | undefined;
   readonly problems: readonly Note[];
 }
 
-/**
- * `refused` means that a "guard", a precondition such as a healthy cluster, is not met. `failed` means an
- * error during or after the upload.
- */
+/** `refused` means that a guard is not met. `failed` means an error during or after the upload. */
 export type RestoreOutcome =
   | { readonly state: 'refused'; readonly plan: RestorePlan }
   | { readonly state: 'dry run'; readonly plan: RestorePlan; readonly problems: readonly Note[] }
   | { readonly state: 'failed'; readonly problems: readonly Note[] }
   | CompletedRestore;
 
-/** What the steps of a restore share, once the snapshot is verified and the cluster has responded. */
 interface RestoreJob extends RestoreRequest {
   readonly recovery: Recovery;
   readonly snapshot: Snapshot;
@@ -159,7 +148,6 @@ export async function restoreCluster(offline: Recovery, request: RestoreRequest)
   });
 }
 
-/** Connects to the leader, chooses and verifies the snapshot, and reads the state of the cluster. */
 async function withRestoreJob(
   offline: Recovery,
   request: RestoreRequest,
@@ -216,7 +204,6 @@ function describeDryRun(plan: RestorePlan, cloneEvidence: string | undefined): R
   };
 }
 
-/** Replaces the cluster's data with the snapshot, and then takes a snapshot of the restored state. */
 async function sendSnapshot(
   job: RestoreJob,
   { safetySnapshotName, wasRekeyed }: Pick<CompletedRestore, 'safetySnapshotName' | 'wasRekeyed'>,
@@ -275,9 +262,9 @@ async function saveSafetySnapshot(job: RestoreJob): Promise<Manifest> {
 }
 
 /**
- * Throws unless the snapshot is from this cluster. The proof needs the cluster's current seal fingerprint,
- * which identifies its encrypted root key. That fingerprint is in the safety snapshot's manifest. Without a
- * safety snapshot, this reads a new snapshot from the cluster to get the fingerprint.
+ * Throws unless the snapshot is from this cluster. The proof needs the cluster's current seal fingerprint.
+ * That fingerprint is in the safety snapshot's manifest. Without a safety snapshot, this reads a new snapshot
+ * from the cluster to get the fingerprint.
  */
 async function proveSameCluster(
   job: RestoreJob,
@@ -291,7 +278,6 @@ async function proveSameCluster(
   return { wasRekeyed: keyState === 'rekeyed' };
 }
 
-/** Reads a new snapshot from the cluster without storing it, and returns its seal fingerprint. */
 async function readCurrentFingerprint({ recovery, target }: RestoreJob): Promise<string | undefined> {
   const { server, token } = target;
   try {
@@ -348,7 +334,6 @@ async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> 
   return [{ message: 'restored, but no snapshot has the restored state yet', fix }, ...problems];
 }
 
-/** Returns the configuration with which this process can take a snapshot of the restored cluster. */
 async function configureForRestoredCluster({ recovery, target }: RestoreJob): Promise<Recovery['loaded']> {
   const { loaded } = recovery;
   // Use the leader's URL instead of the configured URL. The configured node might be a standby, which takes
@@ -361,7 +346,7 @@ async function configureForRestoredCluster({ recovery, target }: RestoreJob): Pr
   return { ...loaded, values: { ...values, vault_auth_method: 'token', token } };
 }
 
-/** Checks the operator's token after the restore. This never throws, because the restore has succeeded. */
+/** This never throws, because the restore has succeeded. */
 async function checkOperatorToken({ server, token }: RestoreTarget) {
   return await server.checkToken(token).catch(() => 'unknown' as const);
 }

@@ -31,7 +31,6 @@ import type { RestoreTarget } from './target.ts';
 
 export interface SafetySnapshot {
   readonly manifest: Manifest;
-  /** Where the snapshot is stored, in a form that can be shown to the operator. */
   readonly location: string;
 }
 
@@ -52,7 +51,6 @@ export interface SafetySnapshotRequest {
   askDaemon(request: ManualSnapshot): Promise<string | undefined>;
 }
 
-/** Saves the cluster's current state in a snapshot that retention keeps for a week. */
 export async function saveCurrentState(
   recovery: Recovery,
   request: SafetySnapshotRequest,
@@ -63,7 +61,6 @@ export async function saveCurrentState(
   return saved;
 }
 
-/** Asks retention to keep a new snapshot and these sources for a week. */
 export function keepForAWeek(sources: readonly string[]): KeepRequest {
   return { ms: WEEK_MS, also: sources };
 }

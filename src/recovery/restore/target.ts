@@ -25,13 +25,11 @@ import type { Snapshot } from '../select/choose.ts';
 export interface RestoreTarget {
   /** The cluster's leader. */
   readonly server: RecoveryServer;
-  /** The operator's token. */
   readonly token: Secret;
   readonly tokenCreatedAt: Date;
   readonly cluster: ClusterFacts;
   /** The last raft index that the leader has applied, or undefined if the server does not show it. */
   readonly appliedIndex: number | undefined;
-  /** The raft IDs of all nodes. */
   readonly nodeIds: readonly string[];
   /** The names of the unhealthy nodes, or undefined if the token has no permission to read their health. */
   readonly unhealthyNodes: readonly string[] | undefined;

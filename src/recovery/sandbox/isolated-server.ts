@@ -21,7 +21,6 @@ import {
 
 /** The part of the server's configuration that comes from the operator, such as the seal and plugins. */
 interface Stanzas {
-  /** The stanzas, in HCL. */
   readonly text: string;
   /** The addresses that the server has to reach, such as its KMS. */
   readonly targets: readonly HostPort[];
@@ -64,12 +63,9 @@ function findKmsAddresses(stanzas: string): readonly HostPort[] {
   return matches.flatMap(([, url = '']) => hostPortsOfUrl(url));
 }
 
-/** An error shows at most this many characters from the end of the server's log. */
 const MAX_QUOTED_LOG_LENGTH = 500;
-/** Matches the log lines that do not explain why a server has failed. */
 const HARMLESS_LOG_LINES = /^.* \[(?:DEBUG|INFO|WARN)\] .*$/gm;
 
-/** Each entry matches the log of a server that cannot start, and says how to fix the cause. */
 const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = [
   [
     /unshare failed|write failed \/proc\/self\/(uid_map|setgroups)/,

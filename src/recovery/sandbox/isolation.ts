@@ -23,7 +23,6 @@ import { RELAY_FLAG, type RelayEndpoint, type RelayRoute, startRelay } from './r
  */
 export const ISOLATED_SERVER_IP = '127.0.0.2';
 const API_ADDRESS = { host: ISOLATED_SERVER_IP, port: 8200 };
-/** The value of PATH for the system's programs that we start. */
 export const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin';
 
 /** Plugins need these programs and libraries. */
@@ -41,7 +40,6 @@ export interface IsolationOptions {
   /** The server's directory. Of its contents, the server only sees `data` and `server.hcl`. */
   readonly directory: string;
   readonly env: Readonly<Record<string, string>>;
-  /** The paths of other files that the server can read. */
   readonly readablePaths: readonly string[];
   /** The only addresses that the server can reach. */
   readonly targets: readonly HostPort[];
@@ -49,7 +47,6 @@ export interface IsolationOptions {
   readonly ownCommand: readonly string[];
 }
 
-/** Returns the path of the socket that leads to the API of the server with this directory. */
 export function apiSocketPath(directory: string): string {
   return `${directory}/s`;
 }

@@ -9,7 +9,6 @@ import * as v from 'valibot';
 import { Count, type Parsed, parse, parseJson } from '../../base/schema.ts';
 import { SnapshotError } from '../../errors.ts';
 
-/** An endpoint is either the path of a Unix socket or a TCP address. */
 const EndpointSchema = v.union([v.object({ path: v.string() }), v.object({ host: v.string(), port: Count })]);
 export type RelayEndpoint = Parsed<typeof EndpointSchema>;
 
@@ -21,7 +20,6 @@ export type RelayRoute = readonly [from: RelayEndpoint, to?: RelayEndpoint | und
 
 const RoutesSchema = v.array(v.tuple([EndpointSchema, v.optional(EndpointSchema)]));
 
-/** Parses the argument that follows `--relay`. */
 export function parseRelayRoutes(json: string): readonly RelayRoute[] {
   return parse(
     RoutesSchema,
@@ -30,7 +28,6 @@ export function parseRelayRoutes(json: string): readonly RelayRoute[] {
   );
 }
 
-/** Starts forwarding every connection along the route, and returns the listener. */
 export function startRelay([from, to]: RelayRoute): Server {
   const listener = createServer({ allowHalfOpen: true }, (client) => {
     if (to === undefined) {

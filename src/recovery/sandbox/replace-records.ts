@@ -13,7 +13,6 @@ import { copyChunks } from '../../snapshot/spool.ts';
 /** With smaller chunks, rewriting an archive takes several times as long. */
 const CHUNK_BYTES = 256 * 1024;
 
-/** The values of records, by their keys. */
 type Records = ReadonlyMap<string, Buffer>;
 
 /**

@@ -13,7 +13,6 @@ const LOOPBACK_HOST = /^(127(\.\d+){3}$|0\.0\.0\.0$|::1?$|localhost$)/;
 /** After this time, an address counts as blocked, because a firewall can drop packets without a response. */
 const CONNECT_TIMEOUT_MS = 10_000;
 
-/** What the server must not be able to reach. */
 export interface ForbiddenAddresses {
   readonly addresses: readonly HostPort[];
   /** The hosts of the cluster. They might be down, so failing to reach them does not prove any isolation. */
@@ -61,7 +60,6 @@ export async function requireIsolation(serverHost: string, forbidden: ForbiddenA
  */
 type ConnectOutcome = 'open' | 'refused' | 'unresolved' | 'blocked';
 
-/** Opens a TCP connection and closes it again, to find out whether the address is reachable. */
 export async function tryConnect(address: HostPort, timeoutMs: number): Promise<ConnectOutcome> {
   const socket = connect(address);
   try {

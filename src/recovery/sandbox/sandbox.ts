@@ -39,7 +39,6 @@ import {
   watchForDeletion,
 } from './server-directory.ts';
 
-/** An isolated server that is not initialized yet. */
 interface EmptyServer {
   readonly server: RecoveryServer;
   /** A private directory for temporary files. It is removed with the server. */
@@ -48,7 +47,6 @@ interface EmptyServer {
   readonly binary: string | undefined;
 }
 
-/** An isolated server that has the data of a snapshot, and is unsealed. */
 export interface OpenedSnapshot extends EmptyServer {
   /**
    * Returns a root token if there are unseal or recovery keys. Otherwise, logs in with the configured
@@ -57,10 +55,8 @@ export interface OpenedSnapshot extends EmptyServer {
   logIn(): Promise<Secret>;
 }
 
-/** What an isolated server needs in order to open a certain snapshot. */
 interface ServerNeeds {
   readonly product: Snapshot['summary']['product'];
-  /** The size of the data that the server will store. */
   readonly bytes: number;
   /** The nodes of the real cluster, which the server must not reach. */
   readonly servers: Snapshot['summary']['meta']['servers'];
@@ -69,10 +65,6 @@ interface ServerNeeds {
   readonly extra: string;
 }
 
-/**
- * Restores the snapshot into an isolated server, runs `work`, and removes the server. `extraConfig` is added
- * to the server's configuration file.
- */
 export async function withOpenedSnapshot<Result>(
   recovery: Recovery,
   snapshot: Snapshot,
@@ -121,9 +113,6 @@ function findServerNeeds({ summary, manifest, seal }: Snapshot): ServerNeeds {
 const COPIES_ON_DISK = 3;
 const START_TIMEOUT_MS = 60_000;
 
-/**
- * Provides an isolated server that is not initialized, runs `work`, and then removes what we have created.
- */
 export async function withEmptyServer<Result>(
   recovery: Recovery,
   needs: ServerNeeds,
@@ -135,7 +124,6 @@ export async function withEmptyServer<Result>(
     : await withOwnServer(recovery, needs, work);
 }
 
-/** Starts a server in its own namespaces. After `work`, kills it and removes its data. */
 async function withOwnServer<Result>(
   recovery: Recovery,
   { product, bytes, needsKms, extra: extraConfig }: ServerNeeds,
@@ -230,14 +218,12 @@ async function withExternalServer<Result>(
   }
 }
 
-/** Waits until the server responds, and throws if it is initialized. `advice` is the fix for a timeout. */
 async function awaitEmptyServer(server: RecoveryServer, advice: string): Promise<void> {
   const { initialized } = await server.awaitStatus(START_TIMEOUT_MS, `${advice}, then run this again`);
   if (initialized)
     throw server.makeError('refused', 'already initialized', 'start a new, empty server for each drill');
 }
 
-/** Tells the operator to delete the data of the server that they have started, unless it is still empty. */
 async function warnAboutRemainingData(server: RecoveryServer, print: Recovery['print']): Promise<void> {
   const status = await server.status().catch(() => undefined);
   if (status && !status.initialized) return;
@@ -256,10 +242,6 @@ export function externalServerUrl({ loaded, binary }: Recovery): string | undefi
   return server;
 }
 
-/**
- * Lists what the operator's server must not reach: the cluster's nodes, and the addresses in the
- * configuration key "drill.probe".
- */
 function findForbiddenAddresses(
   { loaded }: Recovery,
   snapshotNodes: ServerNeeds['servers'],

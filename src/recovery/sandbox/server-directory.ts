@@ -72,7 +72,6 @@ export function keepInUse(directory: string): () => void {
 
 const DELETION_CHECK_INTERVAL_MS = 1_000;
 
-/** Calls `onDeleted` if the server's data is deleted. Returns a function that stops watching. */
 export function watchForDeletion(directory: string, onDeleted: () => void): () => void {
   const check = async () => {
     if (await isDataDeleted(directory)) onDeleted();

@@ -47,7 +47,6 @@ esac
  */
 const INTERACTIVE_SHELL = ['bash', '--norc', '-i'];
 
-/** Throws if `runShell` would not find a program that it needs. */
 export function requirePrograms(recovery: Recovery, command: readonly string[]): void {
   const [program = ''] = command.length > 0 ? command : INTERACTIVE_SHELL;
   // `runShell` creates these programs itself.
@@ -101,7 +100,6 @@ export async function runShell(
   return exitCode ?? 1;
 }
 
-/** Creates the directory that comes first in the shell's PATH. */
 async function installHelpers(binDirectory: string, serverBinary: string | undefined): Promise<void> {
   await mkdir(binDirectory);
   // The server's binary is also the client, so link it as `vault` and `bao`. If the operator has started the

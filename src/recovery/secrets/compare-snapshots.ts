@@ -80,7 +80,6 @@ export async function readSnapshotContents(recovery: Recovery, verified: Snapsho
   return { snapshot, items, records, namespaces: [...namespaces.values()], sealedNamespaces };
 }
 
-/** Creates a reader that collects names and fingerprints from the records of one snapshot. */
 function createNameReader({ unseal, host }: Recovery, snapshotName: string) {
   const hasKeys = unseal.keys.length > 0;
   if (hasKeys) writeAuditLog(`reads the names of all secrets from ${snapshotName}`, host);
@@ -111,7 +110,6 @@ function createNameReader({ unseal, host }: Recovery, snapshotName: string) {
   return { items, roles, policies, secrets, onRecord, finish };
 }
 
-/** Lists the items that were added, removed or changed, sorted by path. */
 export function compareItems(before: SnapshotContents, after: SnapshotContents): readonly Change[] {
   const changes: Change[] = [];
   for (const [path, oldFingerprint] of before.items) {
@@ -155,7 +153,6 @@ export function groupByFolder(changes: readonly Change[], maxRows: number): read
   return grouped;
 }
 
-/** Merges the changes of the same type whose paths begin with the same `depth` folders. */
 function groupAtDepth(changes: readonly Change[], depth: number): readonly Change[] {
   const folderOf = (path: string) => {
     const parts = path.split('/', depth + 1);

@@ -19,7 +19,6 @@ import { existsForOperator, type LiveCluster, withNamespace } from './live-clust
 import type { SnapshotSecrets } from './read-secrets.ts';
 import { compareTransitKey, parseKeyBackup } from './transit-key.ts';
 
-/** Compares the requested item, or everything in the requested folder, with the live cluster. */
 export async function compareWithLive(
   request: RecoveryRequest,
   { secrets, takenAt }: SnapshotSecrets,
@@ -55,7 +54,6 @@ export async function compareWithLive(
   return differences.filter(({ state }) => state !== 'gone');
 }
 
-/** Whether the latest version of the secret was neither destroyed nor deleted at this time. */
 function existedAt({ versions }: StoredSecret, time: Date): boolean {
   const { isDestroyed = false, deletedAt } = versions.at(-1) ?? {};
   return !isDestroyed && !(deletedAt && deletedAt <= time);
@@ -89,7 +87,6 @@ async function compareItem(
   return { path, state: current.isDestroyed ? 'destroyed' : 'missing', write };
 }
 
-/** Writes the metadata of a KV version 2 secret, such as `max_versions`, and reads it back. */
 async function writeMetadata(store: kv.SecretsEngine, path: string, settings: Fields, signal: AbortSignal) {
   try {
     await kv.writeSettings(store, path, settings);
@@ -107,7 +104,6 @@ async function writeMetadata(store: kv.SecretsEngine, path: string, settings: Fi
  */
 const READ_BACK = { everyMs: 250, timeoutMs: 2_000 };
 
-/** Throws unless `isEqual` confirms that Vault returns what was just written. */
 async function readBack(path: string, isEqual: () => Promise<boolean>, signal: AbortSignal): Promise<void> {
   const check = async () => (await isEqual()) || undefined;
   const isConfirmed = await poll(check, READ_BACK, signal).catch((thrown: unknown) => {
@@ -159,7 +155,6 @@ async function compareKey(
  */
 const MAX_DEPTH = 500;
 
-/** Returns the fields to write for a secret or a policy from a snapshot, or undefined if it has no value. */
 function parseValue(
   path: string,
   { value, isValueLost }: StoredSecret,

@@ -5,7 +5,6 @@ import type { SnapshotError } from '../../errors.ts';
 import type * as kv from '../../vault/kv.ts';
 import type { Snapshot } from '../select/choose.ts';
 
-/** An item or a folder that the operator wants to recover. */
 export interface RecoveryRequest {
   /** The path to read from the snapshot, without its namespace. The path of a folder ends with a slash. */
   readonly path: string;
@@ -42,14 +41,12 @@ export interface Difference {
   readonly takenAt?: Date;
   /** If the item is an engine, this is the snapshot that contains the engine. */
   readonly engineSnapshot?: Snapshot;
-  /** Whether the item is an engine that has to be written with sys/raw. */
   readonly needsRaw?: boolean;
   /**
    * Warnings about this item's recovery, such as data that stays lost. While `write` recovers an engine, it
    * can add more warnings to this list.
    */
   readonly caveats?: readonly Caveat[];
-  /** The Vault command that undeletes the item, if its state is `deleted`. */
   readonly undeleteCommand?: string;
   /**
    * Writes the item, and rejects unless Vault then returns what the snapshot has. It is undefined if there is
@@ -60,7 +57,6 @@ export interface Difference {
 
 /** A warning for the operator about something that a recovery does not bring back, or could not confirm. */
 export interface Caveat {
-  /** The path that the caveat is about. */
   readonly subject: string;
   readonly message: string;
   readonly fix: string;
@@ -68,7 +64,6 @@ export interface Caveat {
   readonly code?: 'refused';
 }
 
-/** Returns the difference for a secret that Vault can undelete, with the command that does so. */
 export function describeDeleted(
   { mount, namespace }: kv.SecretsEngine,
   path: string,

@@ -26,7 +26,6 @@ interface ConnectionOptions {
   print(line: string): void;
 }
 
-/** Keeps a connection to the current leader. */
 export class LeaderConnection {
   readonly #options: ConnectionOptions;
   #server: RecoveryServer | undefined;
@@ -56,7 +55,6 @@ export class LeaderConnection {
     this.#server = undefined;
   }
 
-  /** Reuses the connection if its server is still the leader, and otherwise waits for the next leader. */
   async #connect(): Promise<LiveCluster> {
     const { namespace, signal, readToken } = this.#options;
     if (this.#server && !(await ignoreFailure(isLeader(this.#server), signal))) this.close();

@@ -18,7 +18,6 @@ import { hasSteppedDown } from './leader-connection.ts';
 import { type LiveCluster, withNamespace } from './live-cluster.ts';
 import { readCapabilities } from './read-capabilities.ts';
 
-/** Throws unless the operator's token can write this secret, key or policy, and read it back. */
 export async function checkWritePermission(
   { print }: Recovery,
   live: LiveCluster,
@@ -84,7 +83,6 @@ export async function checkEngine(
   }
 }
 
-/** A disabled engine, as the manifest of a snapshot describes it. */
 interface StoredEngine {
   readonly snapshotName: string;
   readonly uuid: string;
@@ -117,7 +115,6 @@ async function findInManifests(
   return undefined;
 }
 
-/** Matches the names of the records that a transit engine stores. */
 const TRANSIT_RECORD = /^(?:archive\/|policy\/|import\/|config\/(?:keys|cache)$)/;
 
 /**

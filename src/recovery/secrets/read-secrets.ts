@@ -15,7 +15,6 @@ import { unlockSnapshot } from '../unlock.ts';
 /** Secrets, transit keys and policies by their path, which includes the namespace. */
 type Secrets = ReadonlyMap<string, StoredSecret>;
 
-/** The items that were read from one snapshot. */
 export interface SnapshotSecrets {
   readonly takenAt: Date;
   readonly secrets: Secrets;
@@ -108,9 +107,6 @@ export async function* readHistory(
   }
 }
 
-/**
- * Returns the items from the first copy of a snapshot that can be read, or an error if no copy can be read.
- */
 async function readAnyCopy(
   recovery: Recovery,
   copies: readonly Candidate[],

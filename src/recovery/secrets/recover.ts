@@ -37,7 +37,6 @@ import type { LiveCluster } from './live-cluster.ts';
 import { searchSnapshots } from './search/search.ts';
 import type { SourceCheck } from './search/source-check.ts';
 
-/** Throws unless the server's edition and the operator's token allow a recovery. */
 export async function requireAccess({ server, ask, namespace }: LiveCluster): Promise<void> {
   const { server_version: version, product } = await server.describe();
   if (version.includes('+ent'))
@@ -66,7 +65,6 @@ export interface RecoveryScope {
   readonly deleted: readonly Difference[];
   /** The secrets, transit keys, policies and folders that have to be read from a snapshot. */
   readonly items: readonly RecoveryRequest[];
-  /** The paths of disabled engines. */
   readonly engines: readonly string[];
 }
 
@@ -135,10 +133,6 @@ export async function writeWithEngines(
   }
 }
 
-/**
- * Takes a snapshot of the cluster's current state. `sources` are the snapshots from which the engines are
- * recovered. The new snapshot must not overwrite a source, or cause retention to delete a source.
- */
 async function saveBeforeWrite(
   recovery: Recovery,
   target: SafetySnapshotRequest['target'],

@@ -43,7 +43,6 @@ const KeyResponse = v.object({
 
 const HmacResponse = v.object({ data: v.object({ hmac: v.string() }) });
 
-/** Parses the backup of a transit key. Returns undefined if it has an unknown format. */
 export function parseKeyBackup(backup: string): StoredKey | undefined {
   return tryParse(BackupSchema, parseJson(backup))?.policy;
 }
@@ -96,7 +95,6 @@ async function compareHmac(store: kv.SecretsEngine, path: string, { latest_versi
   return wasComputedWith(hmacKey) || (key && wasComputedWith(key)) ? 'same' : 'other';
 }
 
-/** Whether the key was deleted and created again between two snapshots. */
 export function wasReplaced(older: StoredKey, newer: StoredKey): boolean {
   if (newer.latest_version < older.latest_version) return true;
   return Object.entries(older.keys).some(([number, version]) => {

@@ -25,7 +25,6 @@ import { isTooOldToCompare } from './warning-signs.ts';
 export interface SnapshotSelector {
   /** The name of a snapshot, or the path of a file. Only a path contains a slash. */
   readonly snapshot?: string | undefined;
-  /** Selects the latest snapshot from before this time. */
   readonly before?: Date | undefined;
 }
 
@@ -44,13 +43,11 @@ export interface Manifests {
 
 /** One copy of a snapshot that a recovery can try: an object at a destination, or a file on this host. */
 export interface Candidate {
-  /** The name of the snapshot, or the path of the file. */
   readonly name: string;
   /**
    * The destination that has this copy. It is undefined for a file that the operator has named by its path.
    */
   readonly destination: Destination | undefined;
-  /** When the snapshot was taken. It is undefined if neither a manifest nor the name shows it. */
   readonly takenAt: Date | undefined;
   readonly size: number;
   /** The ID of the cluster, if there is a trusted manifest. */
@@ -168,10 +165,6 @@ async function findNamed(
   return { candidates: [candidate], listed: [] };
 }
 
-/**
- * Returns the fields of a candidate that follow from its name and manifests, for a snapshot that the operator
- * named.
- */
 function describeNamed(name: string, manifests: Manifests) {
   const { manifest } = manifests;
   return {
@@ -319,7 +312,6 @@ async function readManifestFile(path: string, signatures: Signatures | undefined
   return { manifest: signed && parseRecord(ManifestSchema, signed), claim };
 }
 
-/** Returns a handler for `catch` that adds the path of the file to the error. */
 function rethrowWithPath(path: string): (error: unknown) => never {
   return (error) => {
     if (error instanceof SnapshotError) throw error.reworded({ message: `${path}: ${error.message}` });

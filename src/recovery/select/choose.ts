@@ -52,7 +52,6 @@ import { findSignOfClone, findSignOfReplay } from './warning-signs.ts';
  * refused.
  */
 export interface ChoiceRules extends SnapshotSelector {
-  /** Whether to fall back to an older snapshot if no copy of the latest snapshot can be used. */
   readonly orOlder?: boolean;
   /**
    * Whether a snapshot is only used if every newer snapshot is proven damaged. It is not enough that a newer
@@ -62,7 +61,7 @@ export interface ChoiceRules extends SnapshotSelector {
 
   /**
    * Whether the command is read-only. Such a command prints the signs of a forged snapshot, but does not ask
-   * for a confirmation. Besides `drill`, the commands `diff`, `verify` and `recover --versions` set this.
+   * for a confirmation.
    */
   readonly isReadOnly?: boolean;
 
@@ -86,10 +85,7 @@ export interface ChoiceRules extends SnapshotSelector {
   readonly isSpoolOptional?: boolean;
 }
 
-/**
- * Receives the records of a snapshot: the entries of Vault's storage. Its `finish` returns true if it needs
- * to see all records once more.
- */
+/** `finish` returns true if it needs to see all records once more. */
 type RecordReader = Pick<SecretReader, 'onRecord' | 'finish'>;
 
 /** The snapshot that a recovery has chosen. Every byte of it was verified. */
@@ -108,7 +104,6 @@ export interface Snapshot extends Pick<Candidate, 'name' | 'destination'>, Manif
   readonly kit?: EmergencyKit;
   /** Yields the archive as Vault sent it, from the beginning each time. */
   read(signal: AbortSignal): AsyncIterable<Uint8Array>;
-  /** The snapshots that are newer than this snapshot, and why they are not used. */
   readonly skipped: readonly SkippedSnapshot[];
   /** What a sign of a forgery leads to. Some signs only show once there are keys. */
   readonly forgeryCheck: 'skip' | 'warn' | 'ask';
@@ -159,17 +154,13 @@ export async function withSnapshot<Result>(
   throw faults.find(isInArchiveTier) ?? faults[0] ?? survey.newerElsewhere ?? notFoundError(rules);
 }
 
-/** What is known about the stored snapshots before any snapshot is downloaded. */
 interface Survey extends CandidateList {
-  /** When the latest candidate was taken. It is undefined without candidates, or if the time is unknown. */
   readonly latestTime: Date | undefined;
-  /** The snapshots that are newer than the latest candidate, but cannot be used. */
   readonly skipped: readonly SkippedSnapshot[];
   /** The sign that another node or destination has a newer snapshot than any that this host can see. */
   readonly newerElsewhere: SnapshotError | undefined;
 }
 
-/** Lists the copies that can be tried, and prints a line for each newer snapshot that will not be used. */
 async function surveyCandidates(recovery: Recovery, rules: ChoiceRules): Promise<Survey> {
   const candidateList = await findCandidates(recovery, rules);
   const { candidates, listed } = candidateList;
@@ -184,7 +175,6 @@ async function surveyCandidates(recovery: Recovery, rules: ChoiceRules): Promise
   return { ...candidateList, latestTime, skipped, newerElsewhere };
 }
 
-/** Downloads and verifies one copy of a snapshot. If that fails, reports the error and returns it. */
 async function tryCandidate(
   candidate: Candidate,
   spool: Spool | undefined,
@@ -205,7 +195,6 @@ async function tryCandidate(
   }
 }
 
-/** Whether an older snapshot can be tried, after the newer snapshots have failed with these faults. */
 function canFallBack(faults: readonly SnapshotError[], { orOlder }: ChoiceRules): boolean {
   if (!orOlder) return false;
   // Falling back loses recent data. So do not fall back if a newer snapshot only lacks the right key, or has
@@ -223,7 +212,6 @@ function isInArchiveTier(fault: SnapshotError): boolean {
   return fault.code === 'object_cold';
 }
 
-/** Passes all records of the snapshot to the reader. */
 export async function readRecords({ signal }: Recovery, snapshot: Snapshot, reader: RecordReader) {
   try {
     while (reader.finish(await verifyArchive(snapshot.read(signal), reader)));
@@ -254,9 +242,7 @@ function refuseOtherCluster({ loaded }: Recovery, candidates: readonly Candidate
     });
 }
 
-/**
- * Downloads a candidate, and verifies every byte on its way to the temporary file (`spool`) or to `reader`.
- */
+/** Downloads a candidate, and verifies every byte on its way to the spool or to `reader`. */
 export async function fetchCandidate(
   { name, destination, takenAt, readManifests, read }: Candidate,
   { loaded, signal }: Recovery,
@@ -271,7 +257,6 @@ export async function fetchCandidate(
   if (summary === undefined) throw new SnapshotError('no_identity', 'is encrypted');
 
   const readAgain = (reading: AbortSignal) => spool?.tail(reading) ?? openArchive(read(reading), identity);
-  // `finish` returns true if the reader needs another pass.
   while (reader?.finish(summary)) {
     const { sha256 } = await verifyArchive(readAgain(signal), reader);
     if (sha256 !== summary.sha256) throw new SnapshotError('storage_mismatch', 'changed while it was read');

@@ -12,8 +12,8 @@ import type { Recovery } from '../recovery.ts';
 
 /**
  * Runs `read` with the operator's token. If Vault denies that token, runs `read` again with the daemon's
- * credentials. That is acceptable because `read` only reads the canary, the daemon's own test secret, which
- * is not confidential. `recovery.live` must be set.
+ * credentials. That is acceptable because `read` only reads the canary, which is not confidential.
+ * `recovery.live` must be set.
  */
 export async function withCanaryAccess<Result>(
   { loaded, host, live }: Recovery,

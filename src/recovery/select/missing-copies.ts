@@ -13,7 +13,6 @@ import { combinePolicies } from '../../configuration/keys/retention.ts';
 import { isInFuture, lacksManifest, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import type { MissingCopy } from '../../storage/snapshots/copy.ts';
 
-/** A destination, and what its listing has found. */
 export interface DestinationContents {
   readonly destination: Destination;
   readonly snapshots: readonly StoredSnapshot[];
@@ -56,7 +55,6 @@ export function findMissingCopies(
   return wanted.toSorted((a, b) => (a.snapshot.taken_at < b.snapshot.taken_at ? 1 : -1));
 }
 
-/** Lists the verified snapshots that other destinations can provide to `target`. */
 function listAvailable(sources: readonly DestinationContents[], target: Destination, now: Date) {
   const available: { readonly snapshot: StoredSnapshot; readonly source: Destination }[] = [];
   for (const { destination: source, snapshots } of sources) {

@@ -57,9 +57,9 @@ export function requireProvenDamage(
 }
 
 /**
- * Removes the safety snapshots, which `restore` takes before it rolls a cluster back. The operator has
- * discarded that state on purpose, so skipping it loses nothing. If the manifest of one copy marks it as a
- * safety snapshot, all copies with the same time are removed.
+ * Removes the safety snapshots. The operator has discarded that state on purpose, so skipping it loses
+ * nothing. If the manifest of one copy marks it as a safety snapshot, all copies with the same time are
+ * removed.
  */
 function withoutSafetySnapshots(copies: readonly ListedSnapshot[]): readonly ListedSnapshot[] {
   const safetyTimes = new Set(copies.filter(isSafetySnapshot).map(({ taken_at }) => taken_at));

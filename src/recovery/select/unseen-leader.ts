@@ -67,7 +67,6 @@ export async function findUnseenLeader(
   return undefined;
 }
 
-/** Returns the verified snapshots of all destinations, latest first. */
 async function listHistory(recovery: Recovery): Promise<readonly HistoryEntry[]> {
   // Print nothing, because the search has already reported the destinations that fail.
   const quiet = { ...recovery, print: () => undefined };
@@ -105,10 +104,6 @@ function findSharedDestinations(
   return shared;
 }
 
-/**
- * Returns an error if another node might have led between these two consecutive snapshots, and stored its
- * snapshots on its own disk. Otherwise returns undefined.
- */
 async function findUnseenLeaderBetween(
   recovery: Recovery,
   older: HistoryEntry,

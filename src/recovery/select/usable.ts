@@ -10,23 +10,19 @@ import {
   type StoredSnapshot,
 } from '../../snapshot/stored-snapshot.ts';
 
-/** A snapshot in the listing of one destination. */
 export interface ListedSnapshot extends StoredSnapshot {
-  /** The name of the destination. */
   readonly destinationName: string;
 }
 
 /**
  * Whether a recovery can choose this snapshot. It must be verified and taken before the time `before`. It
- * must not be a safety snapshot, which `restore` takes before it rolls a cluster back.
+ * must not be a safety snapshot.
  */
 export function isUsable(snapshot: StoredSnapshot, before: Date): boolean {
   return isVerifiedRegularSnapshot(snapshot) && new Date(snapshot.taken_at) < before;
 }
 
-/** A newer snapshot that a recovery does not use. */
 export interface SkippedSnapshot {
-  /** The name of the destination. */
   readonly destinationName?: string;
   readonly message: string;
   /** What is wrong with the snapshot. It is undefined if the reason for skipping it is harmless. */
@@ -36,7 +32,6 @@ export interface SkippedSnapshot {
 /** Limits the list of skipped snapshots, because an attacker can store thousands. */
 const MAX_SKIPPED = 20;
 
-/** Lists the snapshots that are newer than the chosen snapshot, and why they are skipped. */
 export function findSkipped(
   listed: readonly ListedSnapshot[],
   chosenTakenAt: Date,

@@ -12,7 +12,6 @@ import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import { findRestores, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { isUsable, type ListedSnapshot } from './usable.ts';
 
-/** A snapshot whose archive was read and verified. */
 interface VerifiedSnapshot {
   readonly name: string;
   readonly summary: ArchiveSummary;

@@ -10,7 +10,6 @@ import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { readCapabilities } from '../read-capabilities.ts';
 import { parseEnginePath } from './engine.ts';
 
-/** Throws unless the operator's token can take a snapshot of the cluster, and enable this engine. */
 export async function requireEngineAccess(live: LiveCluster, path: string): Promise<void> {
   const { isAuthMethod, name, table } = parseEnginePath(path);
   await requirePermissions(live, path, {
@@ -25,7 +24,6 @@ export async function requireEngineAccess(live: LiveCluster, path: string): Prom
  */
 const STEP_DOWN_POLL = { everyMs: 250, timeoutMs: 3_000 };
 
-/** Throws unless the leader has sys/raw, and the operator's token can use it for the engine at this path. */
 export async function requireRawAccess(live: LiveCluster, path: string): Promise<void> {
   await requirePermissions(live, path, {
     'sys/raw/*': ['create', 'read', 'update', 'delete', 'list', 'sudo'],
@@ -49,7 +47,6 @@ export async function requireRawAccess(live: LiveCluster, path: string): Promise
   );
 }
 
-/** Throws unless the operator's token has all the `needed` capabilities, which are listed by API path. */
 async function requirePermissions(
   live: LiveCluster,
   engine: string,

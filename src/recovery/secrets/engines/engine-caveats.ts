@@ -6,9 +6,6 @@ import type { Caveat } from '../difference.ts';
 import type { Engine } from './engine.ts';
 import { toSkippedCaveat } from './write-engine.ts';
 
-/**
- * Lists the ways in which the recovered engine will differ from the engine as it was before it was disabled.
- */
 export function listEngineCaveats(engine: Engine): readonly Caveat[] {
   return [...describeSkippedRecords(engine), ...describeLostChanges(engine), ...describeLostSettings(engine)];
 }

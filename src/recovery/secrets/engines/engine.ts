@@ -10,7 +10,6 @@ import type { Snapshot } from '../../select/choose.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import type { SnapshotSecrets } from '../read-secrets.ts';
 
-/** A secrets engine or an auth method, as it is in a snapshot. */
 export interface Engine extends Pick<SnapshotSecrets, 'secrets'> {
   /** The path of the engine, without its namespace. */
   readonly path: string;
@@ -32,7 +31,6 @@ export interface Engine extends Pick<SnapshotSecrets, 'secrets'> {
  * The timeout for each step of an engine's recovery, such as enabling it, writing a record or renaming it.
  */
 export const ENGINE_TIMEOUT_MS = 60_000;
-/** The options of a request that changes an engine. */
 export const ENGINE_POST = { method: 'POST', timeoutMs: ENGINE_TIMEOUT_MS } as const satisfies Partial<Call>;
 
 /** Vault stores a token type as its index in this list, but the API expects the name. */
@@ -66,7 +64,6 @@ export async function readEnabledMounts(access: kv.KvAccess, path: string) {
   return (await kv.getParsed(access, parseEnginePath(path).table, MountTableSchema)) ?? {};
 }
 
-/** Enables an empty engine at this path, with the settings that it had in the snapshot. */
 export async function enableEngine({ ask, namespace }: LiveCluster, path: string, { type, entry }: Mount) {
   const { description, options, local, seal_wrap, plugin_version } = entry;
   const { name, table } = parseEnginePath(path);
@@ -78,7 +75,6 @@ export async function enableEngine({ ask, namespace }: LiveCluster, path: string
   await ask({ ...ENGINE_POST, path: requestPath(`${table}/`, name), namespace, body });
 }
 
-/** Converts a setting of a mount from its stored form to the form that the API expects. */
 function toApiSetting(key: string, value: unknown): unknown {
   if (key === 'token_type') return TOKEN_TYPES[Number(value)];
   // The server stores a TTL in nanoseconds.

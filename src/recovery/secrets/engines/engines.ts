@@ -116,7 +116,6 @@ function needsSysRaw({ mount }: Engine): boolean {
   return !TYPES_WITHOUT_RAW.includes(mount.type);
 }
 
-/** Returns the difference whose `write` recovers this engine. */
 function toDifference({ host }: Recovery, live: LiveCluster, engine: Engine): Difference {
   const { path, snapshot } = engine;
   const caveats = [...listEngineCaveats(engine)];
@@ -204,10 +203,6 @@ function insideEngineError(path: string, engine: string): SnapshotError {
   return new SnapshotError('refused', `${path}: is inside the disabled engine ${engine}`, { advice });
 }
 
-/**
- * Returns the warning for an engine that is in no snapshot. It suggests similar paths of engines that the
- * snapshots do contain.
- */
 function describeNotFound(subject: string, seenPaths: ReadonlySet<string>): Caveat {
   const name = subject.replace(/\/+$/, '').toLowerCase();
   const similar = [...seenPaths].filter((path) => path !== subject && path.toLowerCase().includes(name));

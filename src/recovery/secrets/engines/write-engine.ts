@@ -10,10 +10,6 @@ import type { Caveat, Difference } from '../difference.ts';
 import { isNameRejected, type LiveCluster } from '../live-cluster.ts';
 import { ENGINE_TIMEOUT_MS, type Engine, enableEngine } from './engine.ts';
 
-/**
- * Enables the engine and writes the items that are missing in it. Returns a warning (a caveat) for each item
- * that was skipped.
- */
 export async function writeEngine(live: LiveCluster, { path, mount, secrets, snapshot }: Engine) {
   const { server } = live;
   const folder = mount.type === 'transit' ? `${path}keys/` : path;
@@ -39,7 +35,6 @@ export async function writeEngine(live: LiveCluster, { path, mount, secrets, sna
   }
 }
 
-/** Writes the item if Vault lacks it, and returns its state afterwards. */
 async function writeIfMissing({ path, state, write }: Difference): Promise<Difference> {
   if (state !== 'missing' || !write) return { path, state };
   return { path, state: await write().then(() => 'same' as const, toSnapshotError) };
@@ -50,7 +45,6 @@ function isPermanent(error: SnapshotError): boolean {
   return error.code === 'refused' || error.code === 'check_failed' || isNameRejected(error);
 }
 
-/** Returns a warning that the item was skipped, unless Vault now has the same value as the snapshot. */
 function describeSkipped({ path, state }: Difference): readonly Caveat[] {
   if (state === 'same') return [];
   if (state instanceof SnapshotError) return [toSkippedCaveat(path, state)];
@@ -58,7 +52,6 @@ function describeSkipped({ path, state }: Difference): readonly Caveat[] {
   return [{ subject: path, code: 'refused', message, fix: 'check its current value' }];
 }
 
-/** Returns the caveat for an item that was skipped because of this error. */
 export function toSkippedCaveat(subject: string, { message, advice }: SnapshotError): Caveat {
   return { subject, code: 'refused', message: message.replace(`${subject}: `, ''), fix: advice };
 }

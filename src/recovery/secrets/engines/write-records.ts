@@ -35,7 +35,6 @@ const RecordResponse = v.object({ data: v.object({ value: v.nullish(v.string(), 
 const RemountResponse = v.object({ data: v.object({ migration_id: v.string() }) });
 const RemountStatusResponse = v.object({ migration_info: v.nullish(v.object({ status: v.string() })) });
 
-/** Separates the records that sys/raw can write from those whose names are not safe. */
 export function splitRecords(stored: ReadonlyMap<string, Buffer>, product: ClusterFacts['product']) {
   const records = new Map<string, Buffer>();
   const skippedRecords: string[] = [];
@@ -52,8 +51,8 @@ export function splitRecords(stored: ReadonlyMap<string, Buffer>, product: Clust
 const PRINTABLE = /^[\p{L}\p{M}\p{N}\p{P}\p{S} ]+$/u;
 
 /**
- * Fills a new engine at a temporary path with sys/raw, then renames it. Returns a warning (a caveat) if a
- * standby might not have loaded the engine.
+ * Fills a new engine at a temporary path with sys/raw, then renames it. Returns a caveat if a standby might
+ * not have loaded the engine.
  */
 export async function writeRecords(live: LiveCluster, engine: Engine) {
   const { path, mount, records } = engine;
@@ -134,7 +133,6 @@ async function writeRecord({ ask, server }: LiveCluster, folder: string, name: s
     throw server.makeError('vault_error', `altered ${folder}${name}`);
 }
 
-/** Moves an engine to another path, and waits until Vault has finished that. */
 async function renameEngine(live: LiveCluster, from: string, to: string): Promise<void> {
   const { ask, namespace, server } = live;
   const response = await ask({ ...ENGINE_POST, path: 'sys/remount', namespace, body: { from, to } });
@@ -230,7 +228,6 @@ async function makeStandbysForget(
   return true;
 }
 
-/** Whether the standby at this URL lists the engine with this UUID at this path. */
 async function standbyHasEngine(
   { server, token, namespace }: LiveCluster,
   url: string,

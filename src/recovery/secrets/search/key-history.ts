@@ -27,7 +27,6 @@ export class KeyHistory {
     this.#requests = requests;
   }
 
-  /** Whether this request is for transit keys whose history is followed. */
   follows(request: RecoveryRequest): boolean {
     return this.#requests.includes(request);
   }
@@ -51,9 +50,6 @@ export class KeyHistory {
   }
 }
 
-/**
- * Describes a transit key that was deleted and created again after `takenAt`, and how to recover the old key.
- */
 export function describeReplacedKey(path: string, takenAt: Date): Difference {
   const before = new Date(takenAt.getTime() + 1).toISOString();
   const command = `vault-snapshotd recover ${toShellWord(path)} --before ${before} --to ${toShellWord(`${path}-old`)}`;
@@ -62,7 +58,6 @@ export function describeReplacedKey(path: string, takenAt: Date): Difference {
   return { path, state: new SnapshotError('refused', message, { advice }), takenAt };
 }
 
-/** Returns the requests for transit keys, except those that `--to` writes to another path. */
 export async function findKeyRequests(live: LiveCluster, requests: readonly RecoveryRequest[]) {
   const keyRequests: RecoveryRequest[] = [];
   for (const request of requests) {

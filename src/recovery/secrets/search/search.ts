@@ -21,10 +21,6 @@ import { listCanaryPaths } from './canary-paths.ts';
 import { describeReplacedKey, findKeyRequests, KeyHistory } from './key-history.ts';
 import type { SourceCheck } from './source-check.ts';
 
-/**
- * Compares the selected snapshot with the live cluster, and searches older snapshots for the paths that the
- * selected snapshot lacks.
- */
 export async function searchSnapshots(
   recovery: Recovery,
   live: LiveCluster,
@@ -40,8 +36,8 @@ export async function searchSnapshots(
   if (unresolved.length > 0 && rules.snapshot === undefined)
     await search.searchOlder(unresolved, contents.takenAt, rules);
 
-  // The daemon rewrites its own test secrets (the canary) for each snapshot, so they always look changed.
-  // Hide that change, unless the operator has named such a secret.
+  // The daemon rewrites the canary for each snapshot, so it always looks changed. Hide that change, unless
+  // the operator has named such a secret.
   const canaryPaths = listCanaryPaths(recovery.loaded.values.canary);
   const isCanaryNoise = ({ path, state }: Difference) =>
     state === 'changed' &&
@@ -145,10 +141,6 @@ class Search {
     return requests.map(({ path }) => withNamespace(this.#live, path));
   }
 
-  /**
-   * Whether the item for this target path is still being searched for, because no snapshot that was read so
-   * far had it.
-   */
   #isStillWanted(targetPath: string): boolean {
     const state = this.differences.get(targetPath)?.state;
     return state === undefined || state === 'gone' || state === 'newer';
@@ -185,17 +177,12 @@ class Search {
     this.differences.set(recorded.path, { ...recorded, caveats: [caveat] });
   }
 
-  /** Changes the result of each item that is neither in a snapshot nor in the cluster. */
   #updateNotFound(changesFor: (path: string) => Partial<Difference>): void {
     for (const [path, difference] of this.differences)
       if (difference.state === 'gone') this.differences.set(path, { ...difference, ...changesFor(path) });
   }
 }
 
-/**
- * Whether an older snapshot might help with this request, given its differences in the snapshot that was just
- * read.
- */
 function needsOlderSnapshot(
   { path }: RecoveryRequest,
   differences: readonly Difference[],
@@ -209,7 +196,6 @@ function needsOlderSnapshot(
   return !hasState('destroyed', 'changed', 'same');
 }
 
-/** Returns the caveat for an item that was not found, but might be in the snapshots of another node. */
 export function toUnseenLeaderCaveat(subject: string, { message, advice }: SnapshotError): Caveat {
   return { subject, message: `not found on this node, but ${message}`, fix: advice };
 }

@@ -13,12 +13,8 @@ import { confirmThreshold, type ThresholdRules } from '../threshold.ts';
 export class SourceCheck {
   readonly #rules: ChoiceRules & ThresholdRules;
   readonly #acceptedClusters = new Set<string | undefined>();
-  /**
-   * The checksums of the archives whose number of required unseal keys (their threshold) has passed the
-   * check.
-   */
+  /** The checksums of the archives whose threshold has passed the check. */
   readonly #acceptedThresholds = new Set<string>();
-  /** The checksums of the archives that are accepted as recent enough. */
   readonly #acceptedAges = new Set<string>();
 
   constructor(rules: ChoiceRules & ThresholdRules) {
@@ -51,10 +47,6 @@ export class SourceCheck {
     if (seal) this.#acceptedThresholds.add(sha256);
   }
 
-  /**
-   * Throws if another node might have a snapshot with a newer value on its own disk, unless the operator
-   * accepts that risk.
-   */
   async confirmRecent(recovery: Recovery, snapshot: Snapshot): Promise<void> {
     if (this.#acceptedAges.has(snapshot.summary.sha256)) return;
     await confirmNoUnseenLeader(recovery, snapshot, this.#rules);

@@ -32,9 +32,11 @@ const APPLY_TIMEOUT_MS = 15 * MINUTE_MS;
 const STUCK_HINT_DELAY_MS = 2 * MINUTE_MS;
 
 const STUCK_HINT =
-  'If its log has "pre-seal teardown starting" but no "pre-seal teardown complete" after that, it is stuck: kill it and start it again';
+  'If its log has "pre-seal teardown starting" but no "pre-seal teardown complete" after that, ' +
+  'it is stuck: kill it and start it again';
 const REMOVED_ADVICE =
-  'stop the server and empty its data directory. Block its connections to the source cluster, start it, and run this again';
+  'stop the server and empty its data directory. ' +
+  'Block its connections to the source cluster, start it, and run this again';
 
 /** Whether a server accepts a token. The state is `unknown` while the server is unavailable. */
 type TokenState = 'valid' | 'invalid' | 'unknown';

@@ -59,7 +59,8 @@ function listNextSteps({ takenAt, seal, kit }: Snapshot): readonly string[] {
     `manually revoke database and cloud credentials that were issued after ${time}`,
     'start the daemon, then run "vault-snapshotd snapshot". If this is a clone, first give it its own prefix or bucket',
     // A server keeps the name that it has generated during its initialization in memory.
-    'restart and unseal this node when you can: until then, it reports a temporary cluster name, unless its configuration sets one',
+    'restart and unseal this node when you can: until then, it reports a temporary cluster name, ' +
+      'unless its configuration sets one',
   );
   return steps;
 }

@@ -40,7 +40,9 @@ export async function run(context: CommandContext): Promise<Result> {
 
     const text = formatKit(kit);
     await writeNewFile(file, text);
-    const message = `Opened ${report.restored.snapshot.name} without the KMS. Saved the kit (${text.length} bytes). Keep it offline.`;
+    const message =
+      `Opened ${report.restored.snapshot.name} without the KMS. Saved the kit (${text.length} bytes). ` +
+      'Keep it offline.';
     return { ...drillResult, summary: [message] };
   });
 }

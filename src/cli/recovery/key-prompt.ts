@@ -88,7 +88,9 @@ async function askForKeySet(
     // set of made-up keys.
     if (allKeys.length > threshold)
       host.err(
-        `${allKeys.length} keys were entered, but only ${threshold} ${threshold === 1 ? 'is' : 'are'} needed. If that is unexpected, press Ctrl-C.\n`,
+        `${allKeys.length} keys were entered, ` +
+          `but only ${threshold} ${threshold === 1 ? 'is' : 'are'} needed. ` +
+          'If that is unexpected, press Ctrl-C.\n',
       );
     return allKeys;
   });

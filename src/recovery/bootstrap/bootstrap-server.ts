@@ -144,7 +144,8 @@ async function awaitSealStatus(server: RecoveryServer): Promise<api.SealStatus> 
 }
 
 const OTHER_SEAL_ADVICE =
-  'use the "seal" stanza of the cluster, for an isolated server in "drill.seal_file". If its KMS key is lost, use none, and add --keys FILE with the emergency kit';
+  'use the "seal" stanza of the cluster, for an isolated server in "drill.seal_file". ' +
+  'If its KMS key is lost, use none, and add --keys FILE with the emergency kit';
 
 /** Throws unless the server and the snapshot both use Shamir keys, or both use auto-unseal. */
 function requireMatchingSeal(

@@ -126,7 +126,10 @@ async function explainInitializedServer(
 ): Promise<string> {
   const { address } = server;
   if (!serverClusterId)
-    return `${address} is already initialized, but sealed: unseal it, and run this again to check whether it has the restored data`;
+    return (
+      `${address} is already initialized, but sealed: unseal it, ` +
+      'and run this again to check whether it has the restored data'
+    );
 
   // The server is already running, and this comparison is only an extra check. So an unreachable destination
   // must not make the command fail.

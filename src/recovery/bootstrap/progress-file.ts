@@ -54,6 +54,9 @@ export async function readTemporaryKeys(progressPath: string): Promise<Temporary
  * the server has since become part of a real cluster.
  */
 export function describeMissingKeys(server: RecoveryServer, progressPath: string): SnapshotError {
-  const advice = `check whether the server has joined a cluster, or whether someone has initialized it. If so, keep its data, and delete ${progressPath}. Only if neither has happened, move its data directory aside and start over`;
+  const advice =
+    'check whether the server has joined a cluster, or whether someone has initialized it. ' +
+    `If so, keep its data, and delete ${progressPath}. ` +
+    'Only if neither has happened, move its data directory aside and start over';
   return server.makeError('failed', 'is initialized, but this bootstrap has no keys for it', advice);
 }

@@ -133,7 +133,10 @@ async function findObstacle(
   // keys that those people have entered.
   const enteredKeyCount = (await server.status())?.progress;
   if (!enteredKeyCount) return undefined;
-  return `waiting for the remaining unseal keys of ${server.address}: if nobody is entering them, run "vault operator unseal -reset"`;
+  return (
+    `waiting for the remaining unseal keys of ${server.address}: if nobody is entering them, ` +
+    'run "vault operator unseal -reset"'
+  );
 }
 
 /**

@@ -115,7 +115,8 @@ function checkSafetySnapshot({ skipsSafetySnapshot, hasDestination }: GuardOptio
     return { name, finding: 'none: cannot be undone. If interrupted, take a snapshot' };
   if (hasDestination) return { name, finding: 'will be taken first' };
   const advice =
-    'save one with "vault operator raft snapshot save FILE", then add --no-safety-snapshot, or use a configuration with a destination';
+    'save one with "vault operator raft snapshot save FILE", then add --no-safety-snapshot, ' +
+    'or use a configuration with a destination';
   return refuse(name, 'no destination to store it', advice);
 }
 
@@ -145,7 +146,8 @@ export async function requirePermissions(
     // daemon can take it with the daemon's token.
     if (isDryRun || skipsSafetySnapshot) throw deniedError('read', SNAPSHOT_API_PATH);
     print(
-      `your token lacks "read" on ${SNAPSHOT_API_PATH}: the restore fails unless a daemon on this host takes the safety snapshot`,
+      `your token lacks "read" on ${SNAPSHOT_API_PATH}: ` +
+        'the restore fails unless a daemon on this host takes the safety snapshot',
     );
   }
 
@@ -153,7 +155,8 @@ export async function requirePermissions(
   if (await lacks('update', `${SNAPSHOT_API_PATH}-force`)) {
     if (await lacks('update', SNAPSHOT_API_PATH)) throw deniedError('update', SNAPSHOT_API_PATH);
     print(
-      `your token lacks "update" on ${SNAPSHOT_API_PATH}-force: the restore fails if the cluster was rekeyed since the snapshot`,
+      `your token lacks "update" on ${SNAPSHOT_API_PATH}-force: ` +
+        'the restore fails if the cluster was rekeyed since the snapshot',
     );
   }
 }

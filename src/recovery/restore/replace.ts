@@ -270,6 +270,8 @@ function explainUnknownState(
   const program = cluster.product === 'openbao' ? 'bao' : 'vault';
   return error.reworded({
     message: `${error.message}; ${server.address} has either its old state or the restored one`,
-    advice: `unseal it if it is sealed, then run "${program} token lookup -accessor ${accessor}": only the old state contains this token. If it is gone, run "vault-snapshotd snapshot" on the leader`,
+    advice:
+      `unseal it if it is sealed, then run "${program} token lookup -accessor ${accessor}": ` +
+      'only the old state contains this token. If it is gone, run "vault-snapshotd snapshot" on the leader',
   });
 }

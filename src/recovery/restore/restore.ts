@@ -290,7 +290,9 @@ async function readCurrentFingerprint({ recovery, target }: RestoreJob): Promise
 }
 
 const KMS_OUTAGE_ADVICE =
-  'get the KMS back, and do not restart or seal the servers until then. Only if its key is lost for good, save newer secrets by hand, then bootstrap a new cluster with the emergency kit';
+  'get the KMS back, and do not restart or seal the servers until then. ' +
+  'Only if its key is lost for good, save newer secrets by hand, ' +
+  'then bootstrap a new cluster with the emergency kit';
 
 /**
  * Explains why the cluster could not send a snapshot of its current state. With auto-unseal, a broken archive
@@ -330,7 +332,8 @@ async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> 
   if (outcome === 'stored') return problems;
 
   const fix =
-    'run "vault-snapshotd snapshot" on the leader. The daemon does not know about this restore, so it might report the rollback as a mass deletion';
+    'run "vault-snapshotd snapshot" on the leader. ' +
+    'The daemon does not know about this restore, so it might report the rollback as a mass deletion';
   return [{ message: 'restored, but no snapshot has the restored state yet', fix }, ...problems];
 }
 

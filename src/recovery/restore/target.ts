@@ -189,8 +189,12 @@ function readClusterIdWithKeys(
   }
   const nodes = summary.meta.servers.map(({ id }) => id).join(', ');
   const clusterName = cluster.cluster_name || cluster.cluster_id;
-  const message = `${name}: was not sealed with the keys of ${clusterName}, so it might be from another cluster (nodes: ${nodes})`;
-  const advice = `add --keys FILE with the unseal keys from when the snapshot was taken, if ${clusterName} was rekeyed since`;
+  const message =
+    `${name}: was not sealed with the keys of ${clusterName}, ` +
+    `so it might be from another cluster (nodes: ${nodes})`;
+  const advice =
+    'add --keys FILE with the unseal keys from when the snapshot was taken, ' +
+    `if ${clusterName} was rekeyed since`;
   throw new SnapshotError('refused', message, { advice });
 }
 
@@ -215,7 +219,8 @@ export function describeOtherCluster(
   const target = formatCluster(cluster.cluster_name, cluster.cluster_id);
   return new SnapshotError('refused', `${name}: is from cluster ${source}, but this is ${target}`, {
     advice:
-      'run "vault-snapshotd list" and choose a snapshot of this cluster. To clone the other cluster, bootstrap an empty server',
+      'run "vault-snapshotd list" and choose a snapshot of this cluster. ' +
+      'To clone the other cluster, bootstrap an empty server',
   });
 }
 

@@ -73,11 +73,15 @@ const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = 
   ],
   [
     /setpriv: activate capabilities: Operation not permitted/,
-    'allow drills in the systemd unit: run "install -D -m 0644 /usr/share/doc/vault-snapshotd/examples/drill.conf.example /etc/systemd/system/vault-snapshotd.service.d/drill.conf && systemctl daemon-reload && systemctl restart vault-snapshotd"',
+    'allow drills in the systemd unit: ' +
+      'run "install -D -m 0644 /usr/share/doc/vault-snapshotd/examples/drill.conf.example ' +
+      '/etc/systemd/system/vault-snapshotd.service.d/drill.conf && ' +
+      'systemctl daemon-reload && systemctl restart vault-snapshotd"',
   ],
   [
     /error (configuring|parsing) seal/i,
-    'check that the KMS key exists and that the credentials in "drill.seal_file" can use it. If the key is lost, add --keys FILE with the emergency kit',
+    'check that the KMS key exists and that the credentials in "drill.seal_file" can use it. ' +
+      'If the key is lost, add --keys FILE with the emergency kit',
   ],
   [
     /post-unseal setup failed.*audit/,

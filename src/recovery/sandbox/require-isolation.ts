@@ -50,7 +50,8 @@ export async function requireIsolation(serverHost: string, forbidden: ForbiddenA
     return;
   throw new SnapshotError('refused', 'drill.server: cannot verify that it is isolated', {
     advice:
-      'set "drill.probe" to an address that is always up and is not a Vault node, such as a database: ["10.0.0.7:5432"]',
+      'set "drill.probe" to an address that is always up and is not a Vault node, such as a database: ' +
+      '["10.0.0.7:5432"]',
   });
 }
 

@@ -276,7 +276,8 @@ async function logInWithoutKeys(
     if (token) return token;
     throw new SnapshotError('failed', 'no credentials configured', {
       advice:
-        'configure credentials that were valid when the snapshot was taken, or allow generate-root on the restored server',
+        'configure credentials that were valid when the snapshot was taken, ' +
+        'or allow generate-root on the restored server',
     });
   } catch (error) {
     const { message, advice } = toExpectedError(error, signal);

@@ -72,6 +72,8 @@ export function describeDeleted(
   const pathInMount = path.slice(mount.length);
   const namespaceFlag = namespace ? `-namespace=${toShellWord(namespace)} ` : '';
   const name = `${pathInMount.startsWith('-') ? '-- ' : ''}${toShellWord(pathInMount)}`;
-  const undeleteCommand = `vault kv undelete ${namespaceFlag}-mount=${toShellWord(mount.slice(0, -1))} -versions=${version} ${name}`;
+  const undeleteCommand =
+    `vault kv undelete ${namespaceFlag}-mount=${toShellWord(mount.slice(0, -1))} ` +
+    `-versions=${version} ${name}`;
   return { path, state: 'deleted', undeleteCommand };
 }

@@ -35,10 +35,13 @@ export async function confirmThreshold(
   if (threshold >= cluster.seal_threshold) return;
 
   const keys = formatCount(threshold, 'unseal key');
-  const message = `${name}: opens with ${keys}, but the cluster needs ${cluster.seal_threshold}, so key holders could have forged it`;
+  const message =
+    `${name}: opens with ${keys}, but the cluster needs ${cluster.seal_threshold}, ` +
+    'so key holders could have forged it';
   if (allowLowerThreshold || dryRun) return recovery.print(message);
   const advice =
-    'if a rekey has raised the threshold since then, add --allow-lower-threshold. Otherwise, find out who can write to the destination';
+    'if a rekey has raised the threshold since then, add --allow-lower-threshold. ' +
+    'Otherwise, find out who can write to the destination';
   const question = `Did the cluster need only ${keys} when ${name} was taken?`;
   await confirmOrThrow(recovery, new SnapshotError('refused', message, { advice }), question);
 }

@@ -33,7 +33,9 @@ export async function findNewerElsewhere(
   advice += `, or add --snapshot ${latestHere.name} to use the old one`;
   if (isSearch) {
     const justAfter = new Date(takenAt.getTime() + 1).toISOString();
-    advice += `. If the item was lost before ${announced?.node ?? 'that node'} took over, search here with --before ${justAfter}`;
+    advice +=
+      `. If the item was lost before ${announced?.node ?? 'that node'} took over, ` +
+      `search here with --before ${justAfter}`;
   }
   const age = formatDuration(now.getTime() - takenAt.getTime());
   return new SnapshotError('refused', `the latest snapshot here is ${age} old, but ${elsewhere}`, { advice });

@@ -41,7 +41,9 @@ export function requireProvenDamage(
       'refused',
       `a newer snapshot might be intact: ${unproven.destinationName}: ${unproven.name}: ${why}`,
       {
-        advice: `check this host's permissions, trusted keys and clock, or choose that snapshot by its name. ${fallbackAdvice}`,
+        advice:
+          "check this host's permissions, trusted keys and clock, " +
+          `or choose that snapshot by its name. ${fallbackAdvice}`,
       },
     );
   }

@@ -59,8 +59,12 @@ export function findSignOfReplay(
 
   const higher = predecessors.find(({ manifest }) => manifest !== undefined && manifest.raft_index > index);
   if (higher) {
-    const fact = `it has raft index ${index}, but ${higher.name} from ${formatTime(new Date(higher.taken_at))} has ${higher.manifest?.raft_index}`;
-    const harmlessCause = `the cluster was bootstrapped in between, or if the host ${higher.manifest?.node} belongs to a clone`;
+    const fact =
+      `it has raft index ${index}, ` +
+      `but ${higher.name} from ${formatTime(new Date(higher.taken_at))} has ${higher.manifest?.raft_index}`;
+    const harmlessCause =
+      'the cluster was bootstrapped in between, ' +
+      `or if the host ${higher.manifest?.node} belongs to a clone`;
     return replayError(fact, harmlessCause, higher);
   }
 
@@ -110,7 +114,10 @@ export function findSignOfClone(
   };
   const fact = describeBreak(firstBreak);
   return new SnapshotError('refused', `${name}: might be from a clone of this cluster: ${fact}`, {
-    advice: `choose a snapshot from a host of this cluster. For the data from before that change, ${addSnapshot(firstBreak.previous.name)}. For later data, ${addSnapshot(name)}`,
+    advice:
+      'choose a snapshot from a host of this cluster. ' +
+      `For the data from before that change, ${addSnapshot(firstBreak.previous.name)}. ` +
+      `For later data, ${addSnapshot(name)}`,
   });
 }
 
@@ -133,6 +140,8 @@ export function findForgedSums(
   }
   const fact = 'might be an old snapshot that was changed: its checksums are not from Vault';
   return new SnapshotError('refused', `${name}: ${fact}`, {
-    advice: `use an earlier snapshot with --before TIME, and find out who can write to the destination. To use this one anyway, add --snapshot ${name}`,
+    advice:
+      'use an earlier snapshot with --before TIME, and find out who can write to the destination. ' +
+      `To use this one anyway, add --snapshot ${name}`,
   });
 }

@@ -103,7 +103,10 @@ async function rehearseEngine(trial: LiveCluster, live: LiveCluster, engine: Eng
     for (const [request, error] of await readEverything(trial, path))
       if (!failsWhileEmpty.has(request)) throw error;
     await disable();
-    return `tested in an isolated server: wrote ${formatCount(records.size, 'record')}, read the engine, and disabled it`;
+    return (
+      `tested in an isolated server: wrote ${formatCount(records.size, 'record')}, read the engine, ` +
+      'and disabled it'
+    );
   } catch (thrown) {
     const error = toExpectedError(thrown, trial.server.signal);
     throw new SnapshotError('refused', `${path}: ${error.message}`, { advice });

@@ -55,7 +55,9 @@ export async function mightBeDisabledEngine(
     mountPath.startsWith(`${prefix}${name}${INCOMPLETE_INFIX}`),
   );
   if (leftover) {
-    const advice = `unless that recovery is still running, run "${formatDisableCommand(live, leftover)}", then run this again`;
+    const advice =
+      `unless that recovery is still running, run "${formatDisableCommand(live, leftover)}", ` +
+      'then run this again';
     throw refuse(`${leftover} is from another recovery`, advice);
   }
 
@@ -63,7 +65,9 @@ export async function mightBeDisabledEngine(
   // this path, because single items can be recovered into it.
   const occupant = mountPaths.find((mountPath) => mountPath.startsWith(path));
   if (occupant && !TYPES_WITHOUT_RAW.includes(mounts[`${name}/`]?.type ?? '')) {
-    const move = `first run "vault ${isAuthMethod ? 'auth' : 'secrets'} move ${occupant} NEW_PATH", which revokes its leases`;
+    const move =
+      `first run "vault ${isAuthMethod ? 'auth' : 'secrets'} move ${occupant} NEW_PATH", ` +
+      'which revokes its leases';
     throw refuse(
       occupant === path ? 'is in use' : `is in use by ${occupant}`,
       `to recover the old one, ${move}`,

@@ -5,7 +5,6 @@ import type { DaemonSignals } from '../daemon/daemon.ts';
 import type { Progress } from './progress.ts';
 import type { Result } from './result.ts';
 
-/** The default path of the daemon's configuration. */
 export const CONFIG_PATH = '/etc/vault.d/snapshot.json';
 /**
  * The default configuration of the recovery commands. That file can contain unseal keys, so the daemon must

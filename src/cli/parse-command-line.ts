@@ -78,9 +78,9 @@ function complete(line: string, { commands }: Command): string {
 }
 
 /**
- * Treats `vault-snapshotd FILE` like `vault-snapshotd --config FILE`. This program replaces Lucretius's
- * snapshot agent, which takes its configuration file as an argument. An argument that does not look like a
- * path is reported as an unknown command, because a misspelled command also ends up here.
+ * Treats `vault-snapshotd FILE` like `vault-snapshotd --config FILE`. The Lucretius agent takes its
+ * configuration file as an argument. An argument that does not look like a path is reported as an unknown
+ * command, because a misspelled command also ends up here.
  */
 function withConfigArgument(command: ParsedCommand, program: Command): ParsedCommand {
   const [path] = command.args;

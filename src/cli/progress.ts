@@ -49,7 +49,6 @@ export class Progress {
     }
   }
 
-  /** Removes the progress line from the terminal, to make room for other output. */
   clear(): void {
     if (this.#isShown) this.#screen.err(CLEAR_LINE);
     this.#isShown = false;

@@ -73,8 +73,8 @@ export async function announceSnapshot(
 /**
  * Writes a sign of life to Vault while a snapshot is unfinished, because an upload and its retries can take
  * hours. Without it, the standbys would report that this daemon has stopped. It is written once per grace
- * period, which is the time from due to overdue. The written time is backdated by one grace period, so that
- * the standbys notice a stopped daemon as early as they would after a normal attempt.
+ * period. The written time is backdated by one grace period, so that the standbys notice a stopped daemon as
+ * early as they would after a normal attempt.
  */
 export async function showAlive(
   { vault, canary, clock, destinations }: Cluster,
@@ -131,7 +131,6 @@ function hasNewPeriodBegun(periodMs: number, lastCheckAt: Time, now: Date): bool
   return Math.floor(now.getTime() / periodMs) > Math.floor(Date.parse(lastCheckAt) / periodMs);
 }
 
-/** What a standby knows about the leader's daemon. */
 interface LeaderActivity {
   /** When the leader's daemon last tried to take a snapshot. */
   readonly triedAt?: Time | undefined;

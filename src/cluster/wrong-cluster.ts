@@ -50,10 +50,6 @@ export function findForeignDestinations(
   return foreign;
 }
 
-/**
- * Returns the error for a destination that has the snapshots of another cluster. Either Vault's address
- * (`addr`) or the location of the destination is configured incorrectly.
- */
 export function otherClusterError(destination: string, id: string, otherId: string): SnapshotError {
   const message = `cluster: "addr" points to the cluster ${id}, but the snapshots at ${destination} are from ${otherId}`;
   const advice = `correct "addr" or the location of ${destination}. If this cluster has replaced it, set "cluster.id" to ${id}`;

@@ -24,19 +24,15 @@ export const DEFAULT_PARTS = { openCluster, drillJob } as const;
 
 export type ReplaceableParts = typeof DEFAULT_PARTS;
 
-/** What the clusters of a process share. */
 export interface SharedResources {
   readonly host: Host;
   readonly processLog: ProcessLog;
   /** The path of the configuration. */
   readonly path: string;
-  /** Whether the process is a watcher, which only reads the destinations. */
   readonly isWatcher: boolean;
   readonly directory: StateDirectory;
   readonly parts: ReplaceableParts;
-  /** Limits how many clusters read a snapshot from Vault at the same time. */
   readonly snapshotSlots: Semaphore;
-  /** Limits how many stored snapshots are verified at the same time. */
   readonly reads: Semaphore;
   /** Limits how many restore drills run at the same time, because each starts an isolated server. */
   readonly drills: Semaphore;
@@ -68,7 +64,6 @@ export class ClusterRunner {
     this.loop = new Loop(this.#active, shared.onRefresh);
   }
 
-  /** The configuration in effect. */
   get configuration(): ClusterConfiguration<DriverDefinition> {
     return this.#active.configuration;
   }

@@ -29,12 +29,10 @@ type OnceResponse =
 /** The parts of the daemon that the commands use. The maps are live: they change with each reload. */
 interface DaemonView {
   readonly configurationPath: string;
-  /** The running clusters, by their keys. */
   readonly runners: ReadonlyMap<string, ClusterRunner>;
   readonly configurationFailures: ReadonlyMap<string, Failure>;
   /** Returns the keys of all clusters, including those with an invalid configuration. */
   listKeys(): readonly string[];
-  /** Returns the problems that the status shows for a cluster. */
   problemsOf(key: string): readonly Problem[];
   /** Reloads the configuration. Resolves with the reason if it is rejected. */
   reload(): Promise<SnapshotError | undefined>;
@@ -52,7 +50,6 @@ export function createCommands(daemon: DaemonView): Readonly<Record<string, Cont
   };
 }
 
-/** Lists or accepts a problem at a destination, such as snapshots that were deleted on purpose. */
 async function handleAccept(daemon: DaemonView, query: URLSearchParams): Promise<object> {
   const { cluster = '', destination = '', what = '', confirm, by } = Object.fromEntries(query);
   return await findRunner(daemon, cluster).loop.accept(
@@ -62,10 +59,6 @@ async function handleAccept(daemon: DaemonView, query: URLSearchParams): Promise
   );
 }
 
-/**
- * Takes the snapshot on behalf of `--once`, if that command uses the same configuration file and Vault URL as
- * the daemon.
- */
 async function handleOnce(daemon: DaemonView, query: URLSearchParams): Promise<OnceResponse> {
   const runner = [...daemon.runners.values()].find(
     ({ configuration }) => addressOf(configuration) === query.get('address'),
@@ -119,8 +112,8 @@ async function takeSnapshot(
 }
 
 /**
- * Takes a snapshot of one cluster or of all. One request covers all clusters, because a request for each
- * cluster could exceed the number of connections that the control socket accepts.
+ * One request covers all clusters, because a request for each cluster could exceed the number of connections
+ * that the control socket accepts.
  */
 async function takeSnapshots(daemon: DaemonView, query: URLSearchParams): Promise<readonly RunOfCluster[]> {
   const { cluster: clusterName, config } = Object.fromEntries(query);
@@ -138,7 +131,7 @@ async function takeSnapshots(daemon: DaemonView, query: URLSearchParams): Promis
   return await Promise.all(keys.map(take));
 }
 
-/** Finds the cluster that a command names. The name can be left out if there is only one cluster. */
+/** The name can be left out if there is only one cluster. */
 function findRunner(daemon: DaemonView, clusterName: string | null): ClusterRunner {
   const runners = [...daemon.runners.values()];
   const matching = runners.filter(({ loop }) => !clusterName || loop.state.cluster === clusterName);

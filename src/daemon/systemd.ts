@@ -40,8 +40,8 @@ export class Systemd {
   }
 
   /**
-   * Sends a notification. Notifications are sent one after the other. If READY overtook RELOADING, that would
-   * leave the unit in the state "reloading".
+   * Notifications are sent one after the other. If READY overtook RELOADING, that would leave the unit in the
+   * state "reloading".
    */
   notify(state: `${'READY' | 'RELOADING' | 'STOPPING' | 'WATCHDOG'}=1` | `STATUS=${string}`): void {
     const { PATH, NOTIFY_SOCKET } = this.#env;

@@ -67,7 +67,6 @@ async function collectProofs(
   return proofs.map(({ subject, ...proof }) => ({ check: name, proof: subject, ...proof }));
 }
 
-/** Throws if the credentials cannot list, or if they cannot delete although retention has to. */
 function requirePermissions(
   { retain, staticName }: Destination,
   { listError, deleteError }: ProbeResult,
@@ -76,10 +75,6 @@ function requirePermissions(
   if (deleteError && staticName === undefined && !keepsEverything(retain)) throw deleteError;
 }
 
-/**
- * Checks that the snapshots at the destination are from this cluster, and that there is enough free space for
- * another snapshot.
- */
 async function checkContents(cluster: Cluster, destination: Destination, signal: AbortSignal): Promise<void> {
   const { storage } = destination;
   const { snapshots } = await listSnapshots(destination, { clusterId: cluster.id, limit: 1 }, signal);

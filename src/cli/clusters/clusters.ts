@@ -39,7 +39,6 @@ export async function loadClusters(context: CommandContext): Promise<ConfiguredC
   return { clusters, refused };
 }
 
-/** Describes the clusters with an invalid configuration. */
 export function describeRefusedClusters({ refused }: ConfiguredClusters<DriverDefinition>): readonly Note[] {
   return refused.map(({ name: cluster, error }) => ({ cluster, ...toNote('configuration', error) }));
 }
@@ -63,7 +62,6 @@ function createEmptyConfiguration({ host: { env } }: CommandContext): ClusterCon
   };
 }
 
-/** Loads the configuration of the only selected cluster, for commands that cannot work with several. */
 export async function loadSingleCluster(
   context: CommandContext,
 ): Promise<ClusterConfiguration<DriverDefinition>> {

@@ -11,7 +11,6 @@ import type { CommandContext } from '../context.ts';
 import type { Result } from '../result.ts';
 import { forEachCluster, selectNamed } from './clusters.ts';
 
-/** A cluster whose destinations have just been listed. */
 export interface ListedCluster {
   readonly cluster: Cluster;
   readonly state: ClusterState;
@@ -105,7 +104,6 @@ async function findStandbyNote(
   };
 }
 
-/** Returns the destination with this name, or all destinations if `name` is undefined. */
 export function selectDestinations(
   destinations: readonly Destination[],
   name?: string,

@@ -29,10 +29,7 @@ export function findConfig({ config = CONFIG_PATH }: Flags): string {
  */
 const SNAPSHOT_COMMANDS = ['daemon', 'snapshot', 'check'];
 
-/**
- * Loads the configuration of all clusters. On a reload, `running` has the configuration files of the clusters
- * that are already running.
- */
+/** On a reload, `running` has the configuration files of the clusters that are already running. */
 export async function loadConfiguration(
   context: CommandContext,
   running: ReadonlySet<string> = new Set(),

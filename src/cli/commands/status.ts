@@ -6,7 +6,6 @@ import { askDaemonOrWatcher } from '../daemon-client/ask-daemon.ts';
 import { DAEMON_REQUESTS, type DaemonStatus } from '../daemon-client/daemon-requests.ts';
 import { formatAge, mergeResults, type Result, withCluster } from '../result.ts';
 
-/** Shows the problems and destinations that the daemon on this host reports. */
 export async function run(context: CommandContext): Promise<Result> {
   const status = await askDaemonOrWatcher(DAEMON_REQUESTS.status(), context);
   const clusters = selectNamed('cluster', status.clusters, context.flags.cluster, ({ cluster }) => cluster);
@@ -16,10 +15,6 @@ export async function run(context: CommandContext): Promise<Result> {
   return { ...mergeResults(results), summary: summarize(status, clusters) };
 }
 
-/**
- * Returns the lines above the table: an overview if there are several clusters, and otherwise the details of
- * the single cluster.
- */
 function summarize({ now }: DaemonStatus, clusters: DaemonStatus['clusters']): readonly string[] {
   const [only, another] = clusters;
   if (!only || another) {

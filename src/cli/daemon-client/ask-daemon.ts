@@ -46,7 +46,6 @@ export async function requestReload(context: CommandContext, kind: 'daemon' | 'w
   });
 }
 
-/** Sends the request to the first of these state directories in which a daemon or a watcher listens. */
 async function sendToFirstSocket<Response>(
   request: DaemonRequest<Response>,
   directories: readonly string[],
@@ -77,9 +76,6 @@ function invalidResponse(socket: string, reason: string): SnapshotError {
   });
 }
 
-/**
- * Sends a request to the daemon, or to the watcher on a host without a daemon. Throws if neither is running.
- */
 export async function askDaemonOrWatcher<Response>(
   request: DaemonRequest<Response>,
   context: CommandContext,

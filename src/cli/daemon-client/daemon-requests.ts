@@ -43,7 +43,6 @@ const ClusterStatusSchema = v.object({
 const StatusResponse = v.object({ now: DateString, clusters: v.array(ClusterStatusSchema) });
 export type DaemonStatus = Parsed<typeof StatusResponse>;
 
-/** The result of a snapshot run: where the snapshot was stored, and the errors by destination. */
 const RunResultSchema = v.object({
   snapshot: v.exactOptional(ManifestSchema),
   stored: v.array(
@@ -58,10 +57,9 @@ const RunResultSchema = v.object({
   errors: v.record(v.string(), FaultSchema),
 });
 
-/** The outcome of a snapshot run is either its result, or the error that has ended the run. */
 const RunOutcomeSchema = v.union([RunResultSchema, FaultSchema]);
 
-/** The problems of a cluster after a snapshot run. A daemon of version 2.0 does not send them. */
+/** A daemon of version 2.0 does not send these. */
 const ProblemsAfterRun = v.optional(v.array(ProblemSchema), []);
 
 const DelegatedRunSchema = v.object({
@@ -91,13 +89,10 @@ export const DAEMON_REQUESTS = {
    */
   accept: (query: Query) =>
     post('accept', query, v.object({ items: v.array(v.string()), digest: v.string() })),
-  /** Makes the daemon take the snapshot on behalf of a process that was started with `--once`. */
   once: (query: Query) => post('once', query, OnceResponseSchema),
   /** Makes the daemon list its destinations again, and retry the failed jobs that the query names. */
   refresh: (query: Query) => post('refresh', query, v.object({})),
-  /** Makes the daemon reload its configuration. The request fails if the daemon keeps the old one. */
   reload: () => post('reload', {}, v.object({})),
-  /** Takes a snapshot of one cluster. */
   snapshot: (query: Query) => post('snapshot', query, RunResultSchema),
   /** Takes a snapshot of each cluster, and returns the key, the outcome and the problems of each. */
   snapshots: (query: Query) =>

@@ -7,7 +7,6 @@ export async function writeNewFile(path: string, text: string): Promise<void> {
   await writeFile(path, text, { flag: 'wx', mode: 0o600, flush: true }).catch(rethrowAsRefusal(path, advice));
 }
 
-/** Returns a handler for `catch` that explains why this file or directory cannot be used. */
 export function rethrowAsRefusal(path: string, advice: string) {
   return (cause: unknown): never => {
     throw new SnapshotError('refused', `${path}: ${reasonOf(cause)}`, { cause, advice });

@@ -76,15 +76,14 @@ async function sweepDestination(
 }
 
 /**
- * Removes old probes, the test files that the command `check` has to leave behind if the destination locks
- * new files. It sends no request if no lock is configured.
+ * Removes old probes that `check` has left behind if the destination locks new files. It sends no request if
+ * no lock is configured.
  */
 async function removeLockedProbes(destination: Destination, signal: AbortSignal): Promise<void> {
   const protection = await destination.storage.protection(signal);
   if (protection?.safeguards.some(isLockOrHold)) await removeStaleProbes(destination, protection, signal);
 }
 
-/** Whether the service has responded with "Method Not Allowed" or "Not Implemented". */
 function isUnsupported({ httpStatus }: SnapshotError): boolean {
   return httpStatus === 405 || httpStatus === 501;
 }

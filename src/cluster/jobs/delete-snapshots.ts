@@ -15,7 +15,6 @@ export interface PlannedPrune extends CatalogUpdate {
 }
 
 export interface RetentionResult {
-  /** The names of the deleted snapshots. */
   readonly removed: readonly string[];
   /** How many snapshots are still protected by an object lock, which is not an error. */
   readonly locked: number;
@@ -23,11 +22,9 @@ export interface RetentionResult {
   readonly postponed: number;
   /** The first failure to delete a file. */
   readonly error?: SnapshotError | undefined;
-  /** Why retention is paused at this destination, if it is. */
   readonly pauseReason?: SnapshotError | undefined;
 }
 
-/** This many snapshots are deleted at the same time. */
 const BATCH_SIZE = 10;
 /** After this many failures, the remaining snapshots are left for the next run. */
 const MAX_FAILURES = 10;

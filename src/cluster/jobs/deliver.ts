@@ -23,7 +23,6 @@ import { type StepField, withStepResult } from '../state/record.ts';
 import { logIfBug, type Task } from './job.ts';
 import { logNotStored, logOutdatedAlias, logStored, logUnprotected } from './run-log.ts';
 
-/** A run of the snapshot job. */
 export interface SnapshotRun extends Task {
   readonly cluster: Cluster;
   /** The destinations that are to get this snapshot. */
@@ -38,9 +37,6 @@ export interface StoredCopy {
   readonly destination: string;
   readonly location: string;
   readonly size: number;
-  /**
-   * Why the extra copy of the snapshot, under the name in the setting `latest_alias`, could not be stored.
-   */
   readonly alias_error?: Fault;
   /** Which configured object lock or encryption key the stored snapshot lacks. */
   readonly protection_error?: Fault;
@@ -150,15 +146,15 @@ async function checkProtection(
 }
 
 /**
- * A failed update of the alias (the extra copy of the latest snapshot) is retried for at most this long. The
- * ping to a heartbeat service is only sent when the run ends, and a late ping would cause an alert.
+ * A failed update of the alias is retried for at most this long. The ping to a heartbeat service is only sent
+ * when the run ends, and a late ping would cause an alert.
  */
 const ALIAS_RETRY_MS = 5 * MINUTE_MS;
 
 /**
- * Whether this snapshot may be copied to the alias, the configured name for the latest snapshot. A script
- * that restores from the alias checks nothing. So the alias never gets a snapshot that our own commands would
- * skip: a suspicious snapshot, or the safety snapshot from before a restore.
+ * Whether this snapshot may be copied to the alias. A script that restores from the alias checks nothing. So
+ * the alias never gets a snapshot that our own commands would skip: a suspicious snapshot, or the safety
+ * snapshot from before a restore.
  */
 function isFitForAlias({ suspicious, reason }: Manifest): boolean {
   return suspicious.length === 0 && reason !== 'before a restore';
@@ -264,7 +260,6 @@ export function failDelivery(
   );
 }
 
-/** Returns the message of an error without the destination and the key at its beginning. */
 function causeOf({ message }: SnapshotError, destination: string, key: ObjectKey | undefined): string {
   const cause = withoutPrefix(message, `${destination}: `);
   return key === undefined ? cause : withoutPrefix(cause, `${key}: `);

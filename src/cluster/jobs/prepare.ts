@@ -23,7 +23,6 @@ export const FIRST_SNAPSHOT_BYTES = 1_000_000;
 
 export interface PreparedRun {
   readonly facts: ClusterFacts;
-  /** What the manifest records about the canary. */
   readonly written: Pick<Manifest, 'canary' | 'notes'>;
   /** The secrets engines from before the snapshot. It is empty if `mass_deletion.ignore` is not set. */
   readonly mountsBefore: readonly MountedEngine[];

@@ -52,8 +52,7 @@ export function retentionJob(cluster: Cluster): Job {
         const log = cluster.log.child({ destination: name });
         const running = runRetention(cluster, destination, state, { record: task.record }, signal);
         const { removed, error, pauseReason } = await running.catch((thrown: unknown) => {
-          // This program replaces Lucretius's snapshot agent. The message keeps that agent's wording, because
-          // users search their logs for it.
+          // The message keeps the Lucretius agent's wording, because users search their logs for it.
           const message = 'Error when retrieving existing snapshots for delete action.';
           if (!signal.aborted) log.warn({ event: 'prune_failed', err: toSnapshotError(thrown) }, message);
           throw thrown;

@@ -26,8 +26,8 @@ export interface RunResult {
 }
 
 /**
- * Returns the job that takes snapshots. A run stores its snapshot at each destination where a snapshot is
- * due, except at those that are still receiving the previous snapshot.
+ * A run stores its snapshot at each destination where a snapshot is due, except at those that are still
+ * receiving the previous snapshot.
  */
 export function snapshotJob(cluster: Cluster): Job<RunResult> {
   return {
@@ -47,7 +47,6 @@ export function snapshotJob(cluster: Cluster): Job<RunResult> {
   };
 }
 
-/** Extends the task with what all steps of a snapshot run share. */
 function startRun(cluster: Cluster, task: Task): SnapshotRun {
   const { destinations: configured, clock } = cluster;
   const { state } = task;
@@ -145,7 +144,6 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
   }
 }
 
-/** Says how to read the snapshot from Vault, and how to make its manifest once it is verified. */
 function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnapshot {
   const { facts, written, mountsBefore } = prepared;
   const { clock, node, recipients, destinations, vault } = run.cluster;

@@ -181,7 +181,6 @@ async function readEach(
   if (failure) throw failure;
 }
 
-/** Returns a function that verifies a stored snapshot as soon as the semaphore `reads` allows it. */
 function createVerifier(cluster: Cluster, reads: Semaphore, signal: AbortSignal) {
   return (destination: Destination, name: string) =>
     reads.run(signal, () => verifyStored(cluster, destination, name, signal));

@@ -28,7 +28,6 @@ export type Failure = Parsed<typeof FailureSchema>;
 
 const VaultStateSchema = v.object({
   address: v.string(),
-  /** The ID of the cluster. */
   id: v.optional(v.string()),
   /** The name that Vault reports for the cluster. */
   name: v.optional(v.string()),
@@ -74,7 +73,6 @@ const LastSnapshotSchema = v.object({
 });
 export type LastSnapshot = Parsed<typeof LastSnapshotSchema>;
 
-/** A destination and its snapshots. */
 const DestinationStateSchema = v.object({
   ...CatalogMemorySchema.entries,
   name: v.string(),
@@ -136,7 +134,6 @@ const DestinationStateSchema = v.object({
   skipped_archived: v.optional(v.boolean()),
   /** Whether this node has deleted snapshots, but has not succeeded in freeing their space yet. */
   needs_reclaim: v.optional(v.boolean()),
-  /** Why this node could not update the extra copy of the latest snapshot (the setting `latest_alias`). */
   alias_failure: v.optional(FailureSchema),
   /** Which object lock or encryption key is missing from the latest snapshot that this node has stored. */
   protection_failure: v.optional(FailureSchema),
@@ -156,7 +153,6 @@ const JobStateSchema = v.object({
   ended_at: v.optional(DateString),
   /** The start of the last run after which the job had no failure at any destination. */
   succeeded_at: v.optional(DateString),
-  /** The number of consecutive failed runs. */
   failures: v.number(),
   /** The number of finished runs. */
   total: v.number(),
@@ -201,10 +197,7 @@ export const ClusterStateSchema = v.object({
   key: v.string(),
   /** The name of this host. */
   node: v.string(),
-  /**
-   * A `watcher` is a host that only reads the destinations. The role is `unknown` if Vault is unreachable or
-   * sealed.
-   */
+  /** The role is `unknown` if Vault is unreachable or sealed. */
   role: v.picklist(['leader', 'standby', 'unknown', 'watcher']),
   /** Why the node has this role, in words for the operator. */
   reason: v.string(),
@@ -267,14 +260,13 @@ export function latestDrill(
   return drills.toSorted((a, b) => (a.at < b.at ? 1 : -1))[0];
 }
 
-/** The location of each destination, by its name. */
 export type Locations = Readonly<Record<string, string>>;
 
 /**
  * Adapts the state to a changed configuration. What is known about a location stays, even if its destination
  * has another name now. The results of jobs only stay where both name and location are unchanged. A
- * destination with a new location keeps its catalog, the list of snapshots that must exist. So those
- * snapshots count as missing at the new location until someone copies them or accepts the loss.
+ * destination with a new location keeps its catalog. So its snapshots count as missing at the new location
+ * until someone copies them or accepts the loss.
  */
 export function withLocations(
   state: ClusterState,

@@ -24,7 +24,7 @@ export class LiveState {
     this.#current = initial;
   }
 
-  /** The current state. It is immutable: each change replaces it with a new object. */
+  /** The state is immutable: each change replaces it with a new object. */
   get current(): ClusterState {
     return this.#current;
   }

@@ -37,7 +37,6 @@ import {
   toTime,
 } from './cluster-state.ts';
 
-/** Records that this node has stored a snapshot. */
 export function withUpload(destination: DestinationState, snapshot: StoredSnapshot): DestinationState {
   const { name, stored_at: from } = snapshot;
   const otherSnapshots = destination.snapshots.filter((stored) => stored.name !== name);
@@ -56,7 +55,6 @@ export function withUpload(destination: DestinationState, snapshot: StoredSnapsh
 
 export type StepField = 'alias_failure' | 'protection_failure';
 
-/** Records the result of a step after an upload: updating the alias, or checking the lock and the key. */
 export function withStepResult(
   destination: DestinationState,
   field: StepField,
@@ -66,7 +64,6 @@ export function withStepResult(
   return { ...destination, [field]: error && toFailure(error, now, destination[field]) };
 }
 
-/** Records the result of writing the canary, or one of the secrets next to it. */
 export function withCanaryResult(
   state: ClusterState,
   step: CanaryStep,
@@ -80,7 +77,6 @@ export function withCanaryResult(
   return { ...state, canary_failures: failures };
 }
 
-/** Records that this node has stored a catalog. */
 export function withCatalog(
   destination: DestinationState,
   catalog: Catalog,
@@ -91,7 +87,7 @@ export function withCatalog(
 
 /**
  * Records that these files may be absent without counting as missing. This is for a node that cannot record
- * that in the catalog, the stored list of expected files.
+ * that in the catalog.
  */
 export function withoutFiles(destination: DestinationState, files: readonly string[]): DestinationState {
   return withMemory(destination, forgetFiles(destination, files));
@@ -103,8 +99,7 @@ export function withoutMemory(destination: DestinationState): DestinationState {
 }
 
 /**
- * Replaces this node's copy of the catalog, the list of files that must exist. A file that is no longer in
- * the list stops counting as missing.
+ * Replaces this node's copy of the catalog. A file that it no longer lists stops counting as missing.
  */
 function withMemory(destination: DestinationState, memory: CatalogMemory): DestinationState {
   const expected = new Set(expectedFiles(memory));
@@ -224,7 +219,6 @@ function findLast(
 
 export interface JobRun {
   readonly started_at: Time;
-  /** The state of the job before this run. */
   readonly before: JobState;
   readonly destinations: readonly DestinationState[];
 }
@@ -261,7 +255,7 @@ export function withResult(
   return { ...job, errors, pending, last_success, failure };
 }
 
-/** Records the end of a run. `error` is set if the run has failed as a whole. */
+/** `error` is set if the run has failed as a whole. */
 export function withRunEnded(job: JobState, run: JobRun, now: Date, error?: SnapshotError): JobState {
   const { destinations, started_at } = run;
   if (destinations.length === 0) return job;

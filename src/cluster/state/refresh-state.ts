@@ -33,7 +33,6 @@ const MAX_STANDBY_LISTING_AGE_MS = 5 * MINUTE_MS;
 /** A cluster without a configured name uses this name until Vault has reported the cluster's real name. */
 const DEFAULT_CLUSTER_NAME = 'vault';
 
-/** Returns the state of a cluster before its first check. */
 export function initialState(
   cluster: Pick<Cluster, 'name' | 'key' | 'node' | 'address' | 'id'>,
 ): ClusterState {
@@ -230,7 +229,6 @@ function applyListingError(
   return { ...previous, failure: toFailure(error, now, failure) };
 }
 
-/** Whether the last listing is recent enough. */
 function isListingFresh(
   { listed_at, is_outdated, failure, is_per_node, due_at, overdue_at }: DestinationState,
   { role, leads_since = '' }: ClusterState,

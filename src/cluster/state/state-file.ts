@@ -49,7 +49,6 @@ const StateFileSchema = v.variant('format', [
     /** The version of this program that has saved the file. Version 2.0 did not record it. */
     version: v.optional(v.string()),
     fingerprint: v.string(),
-    /** The location of each destination, by its name. */
     at: v.record(v.string(), v.string()),
     state: SavedStateSchema,
   }),
@@ -129,9 +128,9 @@ function toSavedState(fullState: ClusterState) {
 }
 
 /**
- * Marks each alias (the extra copy of the latest snapshot) as failed if the previous process was killed
- * during a snapshot. That process might have stored the snapshot without updating the alias. No new snapshot
- * would be due then, so nothing else would show that the alias is outdated.
+ * Marks each alias as failed if the previous process was killed during a snapshot. That process might have
+ * stored the snapshot without updating the alias. No new snapshot would be due then, so nothing else would
+ * show that the alias is outdated.
  */
 function withInterruptedAliases(
   { jobs, destinations }: Pick<ClusterState, 'jobs' | 'destinations'>,

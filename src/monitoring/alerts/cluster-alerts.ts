@@ -20,7 +20,6 @@ import { isNodeProblem, isReporter } from '../problems/reporter.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 import type { Alert } from './message.ts';
 
-/** The result of checking one cluster for alerts. */
 export interface ClusterAlerts {
   readonly state: ClusterState;
   /**
@@ -28,7 +27,6 @@ export interface ClusterAlerts {
    * that another node reports.
    */
   readonly all: readonly Alert[];
-  /** The alerts that this node has to send. */
   readonly toSend: readonly Alert[];
 }
 
@@ -68,10 +66,6 @@ function alertIdOf(state: ClusterState, problem: Problem): string {
   return [topic, destination, node].filter(Boolean).join('/');
 }
 
-/**
- * Identifies an alert within this process, by the key of its cluster, its topic and its destination. Unlike
- * the ID of the alert, the result stays the same if the node gets another name.
- */
 export function localKeyOf({ key, topic, destination = '' }: Alert): string {
   return `${key}/${topic}/${destination}`;
 }

@@ -49,7 +49,6 @@ const CLOSING_REASONS = {
   removed: 'removed from the configuration',
 } as const;
 
-/** Compares the current alerts with the open alerts of one target, and returns what to send to it. */
 export function compareAlerts(
   clusters: readonly ClusterAlerts[],
   openAlerts: readonly OpenAlert[],

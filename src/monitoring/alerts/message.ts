@@ -8,7 +8,6 @@ import { extendToAllClusters } from '../problems/fix.ts';
 import { formatRemainder, listNames, ProblemSchema, sentenceOf } from '../problems/problem.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 
-/** A problem, and the cluster that it is about. */
 export const AlertSchema = v.object({
   ...ProblemSchema.entries,
   ...v.pick(ClusterStateSchema, ['cluster', 'key']).entries,

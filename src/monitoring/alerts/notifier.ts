@@ -54,10 +54,8 @@ interface Receiver<Message> {
   send(message: Message): Promise<unknown>;
 }
 
-/** A receiver of alerts: a webhook, a mail server or the log. */
 export type AlertTarget = Receiver<AlertMessage>;
 
-/** The result of a snapshot run, for a heartbeat service. */
 export interface Ping {
   /** When the run ended. */
   readonly at: Time;
@@ -73,7 +71,6 @@ export interface Receivers {
   readonly heartbeats: readonly Heartbeat[];
 }
 
-/** A receiver whose last message could not be delivered. */
 interface FailedDelivery {
   readonly failure: Failure;
   readonly consecutiveFailures: number;
@@ -104,7 +101,6 @@ interface NotifierDeps extends AlertFileDeps {
 export class Notifier {
   readonly #deps: Required<NotifierDeps>;
   readonly #file: AlertFile;
-  /** The failed deliveries, by receiver. */
   readonly #failures = new Map<Receiver<never>, FailedDelivery>();
   #receivers: Receivers;
   #openAlerts: OpenAlerts | undefined;
@@ -128,13 +124,12 @@ export class Notifier {
     this.#file = new AlertFile(deps);
   }
 
-  /** Replaces the receivers. A new target gets all unresolved alerts at the next check. */
+  /** A new target gets all unresolved alerts at the next check. */
   reload(receivers: Receivers): void {
     this.#receivers = receivers;
     this.retryNow();
   }
 
-  /** Ends the backoff of failed deliveries, so that the next check sends the messages that are still due. */
   retryNow(): void {
     this.#failures.clear();
   }

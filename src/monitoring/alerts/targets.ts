@@ -14,9 +14,7 @@ import { type AlertMessage, renderAlertText } from './message.ts';
 import { type AlertTarget, type Heartbeat, logTarget, type Receivers } from './notifier.ts';
 import { WEBHOOK_FORMATS } from './webhook-formats.ts';
 
-/** The settings that say who is notified about one cluster. */
 export interface NotificationSettings {
-  /** The key of the cluster: its name, or an empty string if the configuration has only one cluster. */
   readonly cluster: string;
   readonly values: Pick<GeneralSettings, 'notify' | 'email' | 'ca_cert'>;
   readonly env: Environment;
@@ -94,7 +92,6 @@ async function webhooksOf(settings: NotificationSettings): Promise<readonly Clus
   return targets;
 }
 
-/** Returns the mail server of a cluster, or an empty list if it has none. */
 async function mailServersOf(
   { cluster, values }: NotificationSettings,
   log: Log,

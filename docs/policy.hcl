@@ -2,7 +2,8 @@
 #   vault policy write vault-snapshotd policy.hcl
 # Add it to the role or the token, together with "default", which allows a token to look up, renew and revoke itself.
 
-# The snapshot itself. It contains all of the cluster's secrets, encrypted: do not grant this permission to anything else.
+# The snapshot itself. It contains all of the cluster's secrets, encrypted:
+# do not grant this permission to anything else.
 path "sys/storage/raft/snapshot" {
   capabilities = ["read"]
 }

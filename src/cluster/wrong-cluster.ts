@@ -51,7 +51,11 @@ export function findForeignDestinations(
 }
 
 export function otherClusterError(destination: string, id: string, otherId: string): SnapshotError {
-  const message = `cluster: "addr" points to the cluster ${id}, but the snapshots at ${destination} are from ${otherId}`;
-  const advice = `correct "addr" or the location of ${destination}. If this cluster has replaced it, set "cluster.id" to ${id}`;
+  const message =
+    `cluster: "addr" points to the cluster ${id}, ` +
+    `but the snapshots at ${destination} are from ${otherId}`;
+  const advice =
+    `correct "addr" or the location of ${destination}. If this cluster has replaced it, ` +
+    `set "cluster.id" to ${id}`;
   return new SnapshotError('refused', message, { advice });
 }

@@ -47,7 +47,9 @@ export class LockedDirectory implements StateDirectory {
   async assertUnchanged(configured: string | undefined): Promise<void> {
     if ((await listUsableStateDirectories({ configured, ...this.#host })).includes(this.path)) return;
     throw new SnapshotError('config_invalid', 'spool_path: a reload cannot move the state directory', {
-      advice: `stop the ${this.kind}, move the *.json files from ${this.path} to the new directory, and start it again. Or change "spool_path" back`,
+      advice:
+        `stop the ${this.kind}, move the *.json files from ${this.path} to the new directory, ` +
+        'and start it again. Or change "spool_path" back',
     });
   }
 

@@ -104,7 +104,9 @@ function describeAccess(destination: Destination, access: ProbeResult): readonly
   const { location, listError, deleteError, isUnreadable, isLocked, isCold, isKept, isReused } = access;
   const written = isReused ? 'reused' : 'wrote';
   if (access.isWriteOnly) {
-    const detail = `${written} ${location}, but cannot list, read or delete: snapshots there are neither verified nor pruned`;
+    const detail =
+      `${written} ${location}, but cannot list, read or delete: ` +
+      'snapshots there are neither verified nor pruned';
     return [{ subject: 'access', result: 'ok', detail }];
   }
 
@@ -122,7 +124,9 @@ function describeAccess(destination: Destination, access: ProbeResult): readonly
   }
   if (isCold) proofs.push({ subject: 'read', result: 'skipped', detail: 'did not read (archive tier)' });
   if (isUnreadable) {
-    const detail = `cannot read without ${destination.storage.readPermission}: snapshots there are not verified, and the daemon alerts about that`;
+    const detail =
+      `cannot read without ${destination.storage.readPermission}: snapshots there are not verified, ` +
+      'and the daemon alerts about that';
     proofs.push({ subject: 'read', result: 'note', detail });
   }
   if (deleteError) {

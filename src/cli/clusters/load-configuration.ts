@@ -69,7 +69,9 @@ function withRecoveryAdvice(error: unknown, flags: Flags): unknown {
   const isMissing = error instanceof SnapshotError && isFileSystemError(error.cause, 'ENOENT');
   if (!isMissing || flags.config !== RECOVERY_CONFIG_PATH || existsSync(findConfig(flags))) return error;
   return error.reworded({
-    advice: `write Vault's URL and the destination to ${RECOVERY_CONFIG_PATH}, or set the path with --config FILE (docs/recover.md#where-to-run-the-commands)`,
+    advice:
+      `write Vault's URL and the destination to ${RECOVERY_CONFIG_PATH}, ` +
+      'or set the path with --config FILE (docs/recover.md#where-to-run-the-commands)',
   });
 }
 
@@ -118,7 +120,8 @@ export function findTrustedUsers(context: CommandContext): TrustedUsers {
 function rejectRecoveryKeys({ values: { recovery } }: ClusterConfiguration): void {
   if (!recovery.shares?.length) return;
   const advice =
-    'move "recovery" to /etc/vault-snapshotd/recovery.json, which the daemon cannot read, and set its "base" to this file';
+    'move "recovery" to /etc/vault-snapshotd/recovery.json, which the daemon cannot read, ' +
+    'and set its "base" to this file';
   const message = "recovery.shares: not allowed in the daemon's configuration";
   throw new SnapshotError('config_invalid', message, { advice });
 }

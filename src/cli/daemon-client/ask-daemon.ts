@@ -42,7 +42,9 @@ export async function requestReload(context: CommandContext, kind: 'daemon' | 'w
     (await sendToFirstSocket(request, unitDirectories, kind, context.stop));
   if (response) return;
   throw new SnapshotError('no_daemon', `no ${kind} is running with this state directory`, {
-    advice: `if you have changed "spool_path", restart the ${kind}. If it has another configuration file, add --config FILE`,
+    advice:
+      `if you have changed "spool_path", restart the ${kind}. If it has another configuration file, ` +
+      'add --config FILE',
   });
 }
 

@@ -188,7 +188,9 @@ async function updateAlias(
     const cause = toSnapshotError(thrown);
     const error = cause.reworded({
       message: `${what} ${baseName(subject)}: ${causeOf(cause, storage.name, subject)}`,
-      advice: `${cause.advice}. Then run "vault-snapshotd snapshot". Until then, do not restore from ${baseName(subject)}`,
+      advice:
+        `${cause.advice}. Then run "vault-snapshotd snapshot". Until then, ` +
+        `do not restore from ${baseName(subject)}`,
     });
     logOutdatedAlias(log, { key: subject, err: error });
     return error;

@@ -187,9 +187,12 @@ function createVerifier(cluster: Cluster, reads: Semaphore, signal: AbortSignal)
 }
 
 const DAMAGE_ADVICE =
-  'do not restore it. If "vault-snapshotd list" shows an intact copy elsewhere, delete this one and run "vault-snapshotd copy"';
+  'do not restore it. If "vault-snapshotd list" shows an intact copy elsewhere, ' +
+  'delete this one and run "vault-snapshotd copy"';
 const KEY_ADVICE =
-  'the encryption key has changed, and a restore needs the new secret key. If you have changed it, add that key to "identity". If not, correct "encrypt" on the hosts that take the snapshots, and take a new one';
+  'the encryption key has changed, and a restore needs the new secret key. If you have changed it, ' +
+  'add that key to "identity". If not, correct "encrypt" on the hosts that take the snapshots, ' +
+  'and take a new one';
 const STATIC_DAMAGE_ADVICE =
   'do not restore it. Run "vault-snapshotd snapshot" on the leader to replace it, then "vault-snapshotd verify"';
 

@@ -10,6 +10,7 @@ import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { hasCode, tryOrUndefined } from '../src/errors.ts';
+import { findDriver } from '../src/storage/drivers/drivers.ts';
 import { toStorageError } from '../src/storage/errors.ts';
 import { PROBE_BYTES } from '../src/storage/probe/probe-files.ts';
 import { removeAll } from '../test/integration/storage/real-bucket/remove-all.ts';
@@ -45,7 +46,7 @@ async function main(args: readonly string[]): Promise<number> {
     await checkAccess(target, signal);
   } catch (error) {
     if (signal.aborted) return EXIT_CODES.interrupted;
-    printError(error, bucketUrl);
+    printError(error, target, bucketUrl);
     return EXIT_CODES.failed;
   }
 
@@ -57,14 +58,14 @@ async function main(args: readonly string[]): Promise<number> {
     hasPassed = await runContract(target, signal);
   } catch (error) {
     isLocked = hasCode(error, 'storage_locked');
-    if (!signal.aborted) printError(error, 'no test was run');
+    if (!signal.aborted) printError(error, target, 'no test was run');
   }
 
   try {
     await cleanUp(target);
     print(`cleaned up: nothing is left in ${location}`);
   } catch (error) {
-    printError(error, 'cannot clean up');
+    printError(error, target, 'cannot clean up');
     const lockedAdvice = `wait until the lock of the test object has expired, then delete ${location} with all its versions`;
     print(`fix: ${isLocked ? lockedAdvice : `delete ${location} yourself`}`);
     return EXIT_CODES.failed;
@@ -177,8 +178,8 @@ async function cleanUp({ scheme, bucket, prefix }: Target): Promise<void> {
   }
 }
 
-function printError(error: unknown, subject: string): void {
-  print(toStorageError(error, subject).message);
+function printError(error: unknown, { scheme }: Target, subject: string): void {
+  print(toStorageError(error, findDriver(SERVICES[scheme].kind)?.errors).about(subject).message);
 }
 
 /** Prints a line without the credentials, which a service can quote in its errors. */

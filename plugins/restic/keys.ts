@@ -11,6 +11,7 @@ import { systemClock } from '../../src/base/time/clock.ts';
 import { SnapshotError } from '../../src/errors.ts';
 import { changeRestic } from '../../src/storage/drivers/restic/program.ts';
 import { toStorageError } from '../../src/storage/errors.ts';
+import { RESTIC_ERRORS } from '../../src/storage/drivers/restic/errors.ts';
 
 /** A key of a restic repository. Each has its own password. */
 const ResticKeySchema = v.object({
@@ -62,7 +63,7 @@ export class ResticKeys {
     const program = { binary: 'restic', args: ['--no-cache'], env: this.#env, secrets: [password] };
     const run = () =>
       changeRestic(program, ['key', ...args], signal, stdin).catch((error: unknown) => {
-        throw toStorageError(error, 'restic');
+        throw toStorageError(error, RESTIC_ERRORS).about('restic');
       });
     return await retry(run, retryFor(lockWaitMs, systemClock), signal);
   }

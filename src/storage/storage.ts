@@ -4,7 +4,7 @@
 //
 // - `contract.ts` is the interface that the drivers in `drivers/` implement.
 // - `store.ts` uploads an object, compares it with the sent data, and retries.
-// - `errors.ts` translates the errors of all libraries and services.
+// - `errors.ts` translates errors, with the rules of the driver.
 // - `parts.ts` splits an upload into parts for the drivers of buckets.
 // - `protection.ts` describes the locks, encryption keys and storage classes of a bucket.
 // - `snapshots/` knows the files of a cluster: snapshots, manifests, damage markers and drill records.
@@ -17,9 +17,8 @@ import {
   unlessAborted,
   withTimeout,
 } from '../base/async/timeout.ts';
-import { toNote } from '../base/note.ts';
 import { type KeyPrefix, listedKey, type ObjectKey } from '../base/object-key.ts';
-import { hasCode, ignoreCodes, SnapshotError, throwIfAborted, toExpectedError } from '../errors.ts';
+import { ignoreCodes, SnapshotError, throwIfAborted, toExpectedError } from '../errors.ts';
 import type { GrowingFile } from '../snapshot/receive.ts';
 import type {
   Checksum,
@@ -138,7 +137,7 @@ export class Storage {
       // If reading the data to upload has failed, for example because the snapshot is damaged, report that
       // error. The driver's error is only a consequence of it.
       if (source.failure !== undefined && !idle.signal.aborted) throw source.failure;
-      throw explainMissingLocation(toStorageError(error, `${this.name}: ${key}`));
+      throw explainMissingLocation(toStorageError(error, this.definition.errors)).about(this.name, key);
     } finally {
       // Cut off the source. A driver that is still running then gets neither more bytes nor the end of the
       // stream, so it cannot complete an upload that we have given up.
@@ -154,13 +153,13 @@ export class Storage {
       for await (const listed of this.#stream(prefix, signal, start))
         for (const { name, size, modifiedAt, replacedAt, deletedAt } of listed) {
           throwIfAborted(signal);
-          if (++count > MAX_OBJECTS) throw tooManyObjectsError(`${this.name}: ${prefix}`);
+          if (++count > MAX_OBJECTS) throw tooManyObjectsError().about(this.name, prefix);
           const key = listedKey(prefix, name);
           const history = { ...(replacedAt && { replacedAt }), ...(deletedAt && { deletedAt }) };
           if (key !== undefined) yield requireValidStats({ key, size, modifiedAt, ...history });
         }
     } catch (error) {
-      throw explainMissingLocation(error);
+      throw error instanceof SnapshotError ? explainMissingLocation(error) : error;
     }
   }
 
@@ -192,8 +191,8 @@ export class Storage {
   async delete(key: ObjectKey, signal: AbortSignal): Promise<void> {
     const lockEnd = await this.lockedUntil(key, signal);
     if (lockEnd && lockEnd > this.#deps.processes.now()) {
-      const message = `${this.name}: ${key}: locked until ${lockEnd.toISOString()}`;
-      throw new SnapshotError('storage_locked', message);
+      const fact = `locked until ${lockEnd.toISOString()}`;
+      throw new SnapshotError('storage_locked', fact, { subject: this.name, path: key });
     }
     await this.hide(key, signal);
   }
@@ -263,8 +262,7 @@ export class Storage {
     await this.#call('', signal, reclaim, Number.POSITIVE_INFINITY).catch((thrown: unknown) => {
       // The program's own message rarely names this step.
       const error = toExpectedError(thrown, signal);
-      const cause = toNote(this.name, error).message;
-      throw error.reworded({ message: `${this.name}: pruning the repository has failed: ${cause}` });
+      throw error.reworded({ fact: `pruning the repository has failed: ${error.fact}` });
     });
   }
 
@@ -277,16 +275,16 @@ export class Storage {
   }
 
   /**
-   * Runs one call of the driver with a timeout. `subject` is the key or prefix that an error message names.
+   * Runs one call of the driver with a timeout. `key` is the key or prefix that an error message names.
    * It is empty for a call about the whole destination.
    */
   async #call<Result>(
-    subject: string,
+    key: string,
     signal: AbortSignal,
     work: (driver: Driver, signal: AbortSignal) => Promise<Result>,
     timeoutMs?: number,
   ): Promise<Result> {
-    return await this.#translateErrors(subject, signal, async () => {
+    return await this.#translateErrors(key, signal, async () => {
       const driver = await this.#getUsableDriver(signal);
       throwIfAborted(signal);
       return await withTimeout(signal, timeoutMs ?? this.#idleTimeoutMs, timeoutError, (callSignal) =>
@@ -300,19 +298,19 @@ export class Storage {
    * listing or chunk of the download.
    */
   async *#stream<Part>(
-    subject: string,
+    key: string,
     signal: AbortSignal,
     start: (driver: Driver, signal: AbortSignal) => AsyncIterable<Part>,
   ): AsyncIterable<Part> {
-    const driver = await this.#translateErrors(subject, signal, () => this.#getUsableDriver(signal));
+    const driver = await this.#translateErrors(key, signal, () => this.#getUsableDriver(signal));
     const idle = new IdleTimeout(signal, this.#idleTimeoutMs, timeoutError);
     yield* iterateInSteps(start(driver, idle.signal), (next) =>
-      this.#translateErrors(subject, signal, () => idle.step(() => this.#trackPending(next()))),
+      this.#translateErrors(key, signal, () => idle.step(() => this.#trackPending(next()))),
     );
   }
 
   async #translateErrors<Result>(
-    subject: string,
+    key: string,
     signal: AbortSignal,
     work: () => Promise<Result>,
   ): Promise<Result> {
@@ -321,7 +319,7 @@ export class Storage {
       return await work();
     } catch (error) {
       throwIfAborted(signal);
-      throw toStorageError(error, subject === '' ? this.name : `${this.name}: ${subject}`);
+      throw toStorageError(error, this.definition.errors).about(this.name, key);
     }
   }
 
@@ -391,8 +389,8 @@ class UploadSource {
   }
 }
 
-function tooManyObjectsError(subject: string): SnapshotError {
-  const message = `${subject}: more than ${MAX_OBJECTS} files, the limit for one prefix`;
+function tooManyObjectsError(): SnapshotError {
+  const message = `more than ${MAX_OBJECTS} files, the limit for one prefix`;
   const advice =
     'delete old snapshots and everything that does not belong there. Until then, this program cannot list or delete snapshots there';
   return new SnapshotError('storage_failed', message, { advice });
@@ -406,10 +404,11 @@ function timeoutError(): SnapshotError {
  * Turns the `not_found` of an upload or a listing into a configuration error. A prefix without objects causes
  * no error, so `not_found` can only mean that the bucket, container or directory is missing.
  */
-function explainMissingLocation(error: unknown): unknown {
-  if (!hasCode(error, 'not_found')) return error;
+function explainMissingLocation(error: SnapshotError): SnapshotError {
+  if (error.code !== 'not_found') return error;
+  const { subject, path, fact, cause } = error;
   const advice = 'create the bucket, container or directory, or correct its name';
-  return new SnapshotError('storage_misconfigured', error.message, { cause: error.cause, advice });
+  return new SnapshotError('storage_misconfigured', fact, { subject, path, cause, advice });
 }
 
 /**

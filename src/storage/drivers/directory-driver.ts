@@ -5,10 +5,10 @@
 import { dirname, join } from 'node:path/posix';
 import { inParallel, Semaphore } from '../../base/async/parallel.ts';
 import { NEVER_ABORTED, timedOut, withTimeout } from '../../base/async/timeout.ts';
-import { hasCode, SnapshotError, throwIfAborted } from '../../errors.ts';
+import { SnapshotError, throwIfAborted } from '../../errors.ts';
 import { isAbandoned, isLeftover, leftoverName, type Processes } from '../../snapshot/leftover.ts';
 import type { Driver, FileStats, PutOptions } from '../contract.ts';
-import { existsError, toStorageError } from '../errors.ts';
+import { type ErrorRules, existsError, toStorageError } from '../errors.ts';
 
 /** A file or a subdirectory in a directory listing. */
 interface FileEntry {
@@ -28,6 +28,8 @@ export interface FileAccess {
   readonly isLocal?: true;
   /** The text that messages put before each path, such as `sftp://user@host`. */
   readonly origin: string;
+  /** The same as `DriverDefinition.errors`. */
+  readonly errors?: ErrorRules;
   /**
    * Creates a file that only its owner can read. Resolves when the data is synced to disk. FTPS cannot sync,
    * so there this resolves when the server has received the data.
@@ -71,6 +73,12 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
    */
   const changeLock = new Semaphore(1);
 
+  const ignoreNotFound = (error: unknown): undefined => {
+    if (toStorageError(error, files.errors).code !== 'not_found') throw error;
+  };
+  const ignoreDenied = (error: unknown): void => {
+    if (toStorageError(error, files.errors).code !== 'storage_denied') throw error;
+  };
   const statIfExists = (path: string, signal: AbortSignal) => files.stat(path, signal).catch(ignoreNotFound);
 
   /**
@@ -211,12 +219,4 @@ export async function* batchesOf<Item>(
     batch = [];
   }
   yield batch;
-}
-
-function ignoreDenied(error: unknown): void {
-  if (!hasCode(toStorageError(error, ''), 'storage_denied')) throw error;
-}
-
-function ignoreNotFound(error: unknown): undefined {
-  if (!hasCode(toStorageError(error, ''), 'not_found')) throw error;
 }

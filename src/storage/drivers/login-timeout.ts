@@ -1,6 +1,6 @@
 import { NEVER_ABORTED, unlessAborted, withTimeout } from '../../base/async/timeout.ts';
 import { SnapshotError } from '../../errors.ts';
-import { toStorageError } from '../errors.ts';
+import { type ErrorRules, toStorageError } from '../errors.ts';
 
 /** A function of a cloud SDK that resolves with credentials, such as a token. */
 type Login<Args extends readonly unknown[], Credentials> = (...args: Args) => Promise<Credentials>;
@@ -13,6 +13,7 @@ type Login<Args extends readonly unknown[], Credentials> = (...args: Args) => Pr
 export function withLoginTimeout<Args extends readonly unknown[], Credentials>(
   createLogin: () => Login<Args, Credentials>,
   timeoutMs: number,
+  errors: ErrorRules,
 ): Login<Args, Credentials> {
   let login: Login<Args, Credentials> | undefined;
   const timeoutError = () =>
@@ -31,7 +32,7 @@ export function withLoginTimeout<Args extends readonly unknown[], Credentials>(
       login = undefined;
       // Throw a new error instead of the caught error, because Google's SDK tries to modify the error that it
       // gets.
-      throw toStorageError(error, 'no credentials');
+      throw toStorageError(error, errors).about('no credentials');
     }
   };
 }

@@ -81,20 +81,20 @@ it.each([
 ])('hides %s', (_, message, secret) => {
   const error = toStorageError(
     Object.assign(new Error(message), { code: 'Odd', config: { message } }),
-    'store',
+    undefined,
   );
   expect(inspect(error, { depth: 20, showHidden: true })).not.toContain(secret);
 });
 
 it('translates an error code that is also a property of every object', () => {
   const error = { code: 'constructor', statusCode: 503 };
-  expect(toStorageError(error, 'store')).toMatchObject({ code: 'storage_unavailable' });
+  expect(toStorageError(error, undefined)).toMatchObject({ code: 'storage_unavailable' });
 });
 
 it('keeps paths in messages', () => {
   const message =
     "EACCES: permission denied, open '/var/lib/vault-snapshotd/production/snapshots/.partial-vault-0-77'";
-  expect(toStorageError(Object.assign(new Error(message), { code: 'EACCES' }), 'disk').message).toBe(
-    `disk: ${message}`,
+  expect(toStorageError(Object.assign(new Error(message), { code: 'EACCES' }), undefined).message).toBe(
+    message,
   );
 });

@@ -25,6 +25,7 @@ import {
   findAzureConflicts,
   identifyAccount,
 } from './settings.ts';
+import { AZURE_ERRORS } from './errors.ts';
 
 export const azure: DriverDefinition<typeof AZURE_KEYS> = {
   kind: 'azure',
@@ -35,6 +36,7 @@ export const azure: DriverDefinition<typeof AZURE_KEYS> = {
   prefix: ({ prefix }) => prefix,
   findConflicts: findAzureConflicts,
   cloud: { credentialsKey: 'account_key', variables: /^AZURE_(CLIENT|TENANT)/ },
+  errors: AZURE_ERRORS,
   advice: {
     readPermission:
       'Microsoft.Storage/storageAccounts/blobServices/containers/blobs/read ("r" in a shared access signature)',

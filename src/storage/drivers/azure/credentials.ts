@@ -10,6 +10,7 @@ import type { DriverDeps } from '../../contract.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
 import { type AzureSettings, blobEndpointOf, DEFAULT_BLOB_ENDPOINT } from './settings.ts';
+import { AZURE_ERRORS } from './errors.ts';
 
 type AzureSdk = typeof import('@azure/storage-blob');
 
@@ -99,5 +100,5 @@ export async function createIdentityCredential(
       : new ManagedIdentityCredential(options);
     return (...args: Parameters<TokenCredential['getToken']>) => credential.getToken(...args);
   };
-  return { getToken: withLoginTimeout(createLogin, deps.idleMs) };
+  return { getToken: withLoginTimeout(createLogin, deps.idleMs, AZURE_ERRORS) };
 }

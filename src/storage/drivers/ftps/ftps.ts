@@ -16,6 +16,7 @@ import { createDirectoryDriver, type FileAccess } from '../directory-driver.ts';
 import { ConnectionPool, parseHostPort, SERVER_KEYS } from '../file-server.ts';
 import { toWholeSeconds } from '../whole-seconds.ts';
 import { FtpsSession, isPermanentError, type ListCommand } from './session.ts';
+import { FTPS_ERRORS } from './errors.ts';
 
 const keys = {
   ...SERVER_KEYS,
@@ -41,6 +42,7 @@ export const ftps: DriverDefinition<typeof keys> = {
     user,
     path,
   ],
+  errors: FTPS_ERRORS,
   advice: {
     clockSkew:
       'make the FTPS server report times in UTC ("use_localtime=NO" in vsftpd), and synchronize the clocks with NTP',
@@ -56,6 +58,7 @@ export const ftps: DriverDefinition<typeof keys> = {
 /** Returns the file operations on a server. `origin` is the server's URL, for messages. */
 function createFtpsAccess(connections: ConnectionPool<FtpsSession>, origin: string): FileAccess {
   const files: FileAccess = {
+    errors: FTPS_ERRORS,
     origin,
     close: () => connections.close(),
 

@@ -18,6 +18,7 @@ import { createGcsProtection } from './protection.ts';
 import { GcsObjectSchema, type Generation, parseDownloadError, toFileStats } from './responses.ts';
 import { GCS_KEYS, type GcsSettings } from './settings.ts';
 import { commonMetadataOf, uploadToGcs } from './upload.ts';
+import { GCS_ERRORS } from './errors.ts';
 
 export const gcs: DriverDefinition<typeof GCS_KEYS> = {
   kind: 'gcp',
@@ -29,6 +30,7 @@ export const gcs: DriverDefinition<typeof GCS_KEYS> = {
   location: ({ endpoint, bucket, prefix }) => [new URL(endpoint).origin, bucket, prefix],
   prefix: ({ prefix }) => prefix,
   cloud: { credentialsKey: 'credentials_file', variables: /^GOOGLE_APPLICATION/ },
+  errors: GCS_ERRORS,
   advice: { readPermission: 'storage.objects.get' },
   open: openGcs,
 };

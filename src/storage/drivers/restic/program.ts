@@ -47,10 +47,10 @@ export interface ResticProgram {
 export interface ErrorFormat {
   /** Matches the output of a command that has failed, although its exit code is 0. */
   readonly hiddenFailure: RegExp;
-  /** The error name for a program that is not installed. `storage/errors.ts` translates such names. */
+  /** The error name for a program that is not installed. `errors.ts` translates such names. */
   readonly notInstalledCode: string;
   /**
-   * Returns the relevant part of the output, and an error name for `storage/errors.ts` if the output matches
+   * Returns the relevant part of the output, and an error name for `errors.ts` if the output matches
    * a known error.
    */
   parse(stderr: string): { readonly name: string | undefined; readonly text: string };
@@ -106,7 +106,7 @@ const INTERRUPT_TIMEOUT_MS = 5_000;
 const MAX_STDERR_LENGTH = 16_384;
 
 /**
- * Maps output to the error names in `storage/errors.ts`, because most versions of restic exit with 1 after
+ * Maps output to the error names in `errors.ts`, because most versions of restic exit with 1 after
  * any error. The first match wins. A name such as `restic 11` is the exit code that newer versions of restic
  * use for that error.
  */
@@ -291,7 +291,7 @@ function truncateMiddle(stderr: string): string {
 }
 
 /**
- * Returns the error of a failed command, without secrets, and with a `code` that `storage/errors.ts`
+ * Returns the error of a failed command, without secrets, and with a `code` that `errors.ts`
  * translates.
  */
 function toProgramError(

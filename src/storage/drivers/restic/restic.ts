@@ -29,6 +29,7 @@ import { changeRestic, EXTRA_FILE, type ResticProgram, readRestic } from './prog
 import { explainArchived } from './rustic-archive.ts';
 import { dialectOf, localDirectoryOf, prepareProgram, RESTIC_KEYS, type ResticSettings } from './settings.ts';
 import { type ResticSnapshot, ResticSnapshotList, tagsFor } from './snapshot-list.ts';
+import { RESTIC_ERRORS } from './errors.ts';
 
 export const restic: DriverDefinition<typeof RESTIC_KEYS> = {
   kind: 'restic',
@@ -37,6 +38,7 @@ export const restic: DriverDefinition<typeof RESTIC_KEYS> = {
   usesHostClock: true,
   location: ({ repository, host }) => [repository, host],
   prefix: ({ host }) => keyPrefix(host),
+  errors: RESTIC_ERRORS,
   open: openRestic,
 };
 

@@ -16,7 +16,7 @@ import type { Dialect, ErrorFormat } from './program.ts';
 const NO_PROFILE = '/dev/null/none.toml';
 
 /**
- * Maps output to the error names in `storage/errors.ts`, because rustic exits with 1 after any error. The
+ * Maps output to the error names in `errors.ts`, because rustic exits with 1 after any error. The
  * first match wins. A match without a name makes the error count as temporary.
  */
 const ERROR_NAMES: readonly (readonly [RegExp, string | undefined])[] = [

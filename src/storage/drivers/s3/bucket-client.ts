@@ -10,7 +10,7 @@ import type { DriverDeps } from '../../contract.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
 import { type AddressingStyle, detectStyle } from './addressing.ts';
-import { hasName, regionNamedIn, s3StatusOf } from './errors.ts';
+import { hasName, regionNamedIn, S3_ERRORS, s3StatusOf } from './errors.ts';
 import type { S3Settings } from './settings.ts';
 
 type Sdk = typeof import('@aws-sdk/client-s3');
@@ -334,7 +334,7 @@ async function createCredentialProvider(settings: S3Settings, deps: DriverDeps) 
     if (RoleArn) return fromTemporaryCredentials({ ...assumeRoleOptions, clientConfig });
     return fromNodeProviderChain({ ...(profile && { profile }), clientConfig });
   };
-  return withLoginTimeout(createProvider, deps.idleMs);
+  return withLoginTimeout(createProvider, deps.idleMs, S3_ERRORS);
 }
 
 /**

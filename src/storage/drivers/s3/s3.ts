@@ -10,7 +10,7 @@
 // - `object-reader.ts` reads objects and their properties, and `bucket-lister.ts` lists them.
 // - `protection/` tests whether locks, keys and storage classes have an effect. Its `late-locks.ts` sets a
 //   lock after the upload if the service has ignored it.
-// - `errors.ts` recognizes the errors that lead to an adaptation.
+// - `errors.ts` classifies errors, and recognizes those that lead to an adaptation.
 
 import { isObjectKey } from '../../../base/object-key.ts';
 import { ABANDONED_AFTER_MS } from '../../../snapshot/leftover.ts';
@@ -26,6 +26,7 @@ import { createS3Protection, s3ProbeOptions } from './protection/protection.ts';
 import { S3_AGENT_KEYS, S3_KEYS, type S3Settings } from './settings.ts';
 import { explainDeniedLock, uploadParametersFor } from './upload-parameters.ts';
 import { Uploader, type UploadIdentity } from './uploader.ts';
+import { S3_ERRORS } from './errors.ts';
 
 export const s3: DriverDefinition<typeof S3_KEYS> = {
   kind: 'aws',
@@ -48,6 +49,7 @@ export const s3: DriverDefinition<typeof S3_KEYS> = {
     variables: /^AWS_(ACCESS|SECRET|SESSION|PROFILE)/,
     isOtherProvider: ({ s3_endpoint }) => s3_endpoint !== undefined && !s3_endpoint.includes('amazonaws'),
   },
+  errors: S3_ERRORS,
   advice: { readPermission: 's3:GetObject' },
   open: openS3,
 };

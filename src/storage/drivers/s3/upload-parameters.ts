@@ -4,7 +4,7 @@ import { fieldOf } from '../../../base/fields.ts';
 import type { PutOptions } from '../../contract.ts';
 import { toStorageError } from '../../errors.ts';
 import { hasLockEnded } from '../../protection.ts';
-import { hasName } from './errors.ts';
+import { hasName, S3_ERRORS } from './errors.ts';
 import type { S3Settings } from './settings.ts';
 
 /**
@@ -69,6 +69,6 @@ export function explainDeniedLock(parameters: object) {
   return (error: unknown): never => {
     if (permissions.length === 0 || !hasName(error, 'AccessDenied')) throw error;
     const advice = `check the permissions: besides s3:PutObject, these settings require ${permissions.join(' and ')}`;
-    throw toStorageError(error, 'upload with Object Lock').reworded({ advice });
+    throw toStorageError(error, S3_ERRORS).about('upload with Object Lock').reworded({ advice });
   };
 }

@@ -14,6 +14,7 @@ import { ConnectionPool, parseHostPort } from '../file-server.ts';
 import { connectSftp } from './connect.ts';
 import { readOpenFile, type SftpRequest, type SftpSession, writeOpenFile } from './session.ts';
 import { DEFAULT_SSH_PORT, SFTP_KEYS, type SftpSettings } from './settings.ts';
+import { SFTP_ERRORS } from './errors.ts';
 
 export const sftp: DriverDefinition<typeof SFTP_KEYS> = {
   kind: 'sftp',
@@ -21,6 +22,7 @@ export const sftp: DriverDefinition<typeof SFTP_KEYS> = {
   keys: SFTP_KEYS,
   hasConditionalWrites: true,
   location: ({ host, user, path }) => [...Object.values(parseHostPort(host, DEFAULT_SSH_PORT)), user, path],
+  errors: SFTP_ERRORS,
   async open(settings, { processes, env }) {
     const { default: ssh2 } = await import('ssh2');
     const files = createSftpAccess(settings, () => connectSftp(settings, ssh2, env.SSH_AUTH_SOCK));
@@ -39,6 +41,7 @@ function createSftpAccess(settings: SftpSettings, openSession: () => Promise<Sft
     connections.use(signal, (session) => session.call(request));
 
   const files: FileAccess = {
+    errors: SFTP_ERRORS,
     origin: `sftp://${settings.user}@${settings.host}`,
     close: () => connections.close(),
 

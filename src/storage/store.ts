@@ -12,6 +12,7 @@ import { NEVER_ABORTED, withTimeout } from '../base/async/timeout.ts';
 import type { ObjectKey } from '../base/object-key.ts';
 import { type ErrorCode, hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../errors.ts';
 import type { Checksum, PutOptions, StoredObject } from './contract.ts';
+import { existsError } from './errors.ts';
 import { createCrc32 } from './parts.ts';
 import type { Storage } from './storage.ts';
 
@@ -87,8 +88,6 @@ class StoreOperation {
   readonly #read: NewObject['read'];
   readonly #options: Omit<NewObject, 'key' | 'read'>;
   readonly #signal: AbortSignal;
-  /** The destination and the key, with which each error message begins. */
-  readonly #subject: string;
   #state: UploadState = { name: 'not started' };
   /**
    * The likely size of the object, from which the driver chooses the part size. If an upload is restarted
@@ -102,7 +101,6 @@ class StoreOperation {
     this.#read = read;
     this.#options = options;
     this.#signal = signal;
-    this.#subject = `${storage.name}: ${key}`;
     this.#expectedSize = options.expectedSize;
   }
 
@@ -174,11 +172,11 @@ class StoreOperation {
    * `storage_exists`.
    */
   async #claimExisting(): Promise<StoreResult> {
-    if (this.#state.name === 'not started') throw this.#existsError();
+    if (this.#state.name === 'not started') throw this.#locate(existsError());
     const expected = await this.#digest(this.#read(this.#signal));
     const comparison = await this.#compare(expected);
     if (comparison.isMatch) return comparison.stored;
-    throw this.#existsError();
+    throw this.#locate(existsError());
   }
 
   /**
@@ -208,7 +206,7 @@ class StoreOperation {
       if (hasCode(error, 'storage_denied'))
         return { key: this.#key, size: sent.size, modifiedAt: new Date(), readError: error };
       const failure = toSnapshotError(error);
-      throw failure.reworded({ message: `${failure.message}; the object was stored, but not verified` });
+      throw failure.reworded({ fact: `${failure.fact}; the object was stored, but not verified` });
     }
     if (comparison.isMatch) return comparison.stored;
 
@@ -220,10 +218,10 @@ class StoreOperation {
       // upload, it is not ours, and must not be deleted.
       const { stored } = comparison;
       const isFromOtherUpload = sent.tag !== undefined && stored !== undefined && stored.tag !== sent.tag;
-      if (isFromOtherUpload) throw this.#existsError();
+      if (isFromOtherUpload) throw this.#locate(existsError());
       await this.#deleteDefective(DIFFERS);
     }
-    throw new SnapshotError('storage_mismatch', `${this.#subject}: ${DIFFERS.description}`);
+    throw this.#locate(new SnapshotError(DIFFERS.code, DIFFERS.description));
   }
 
   /**
@@ -279,9 +277,9 @@ class StoreOperation {
       this.#state = { name: 'possibly stored' };
     } catch (cause) {
       const reason = toSnapshotError(cause).message;
-      const message = `${this.#subject}: ${defect.description}, and cannot be deleted: ${reason}`;
+      const fact = `${defect.description}, and cannot be deleted: ${reason}`;
       const advice = `delete ${this.#storage.locate(this.#key)} manually, because it looks like an intact snapshot`;
-      const error = new SnapshotError(defect.code, message, { cause, advice });
+      const error = this.#locate(new SnapshotError(defect.code, fact, { cause, advice }));
       this.#state = { name: 'needs deletion', defect, error };
       throw error;
     }
@@ -291,8 +289,8 @@ class StoreOperation {
     return this.#storage.stat(this.#key, this.#signal);
   }
 
-  #existsError(): SnapshotError {
-    return new SnapshotError('storage_exists', `${this.#subject}: already exists`);
+  #locate(error: SnapshotError): SnapshotError {
+    return error.about(this.#storage.name, this.#key);
   }
 }
 

@@ -8,7 +8,7 @@ import type { Log } from '../../base/log.ts';
 import { baseName, type ObjectKey } from '../../base/object-key.ts';
 import { pause } from '../../base/time/clock.ts';
 import { MINUTE_MS } from '../../base/units.ts';
-import { type Fault, hasCode, type SnapshotError, toSnapshotError } from '../../errors.ts';
+import { type Fault, formatMessage, hasCode, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
 import type { ReceivedSnapshot } from '../../snapshot/receive.ts';
 import { summarizeManifest } from '../../snapshot/stored-snapshot.ts';
@@ -187,7 +187,7 @@ async function updateAlias(
   const logFailure = (thrown: unknown, what: string, subject: ObjectKey) => {
     const cause = toSnapshotError(thrown);
     const error = cause.reworded({
-      message: `${what} ${baseName(subject)}: ${causeOf(cause, storage.name, subject)}`,
+      message: `${what} ${baseName(subject)}: ${formatMessage(cause, storage.name, subject)}`,
       advice:
         `${cause.advice}. Then run "vault-snapshotd snapshot". Until then, ` +
         `do not restore from ${baseName(subject)}`,
@@ -253,20 +253,11 @@ export function failDelivery(
   const destination = run.destinations.find((state) => state.name === name);
   const location = key === undefined ? destination?.location : storage.locate(key);
   // The log message already names the location, so remove the location from the cause.
-  const cause = causeOf(error, name, key);
+  const cause = formatMessage(error, name, key);
   logNotStored(
     run.cluster.log,
     name,
     { kind: definition.kind, location },
     error.reworded({ message: cause }),
   );
-}
-
-function causeOf({ message }: SnapshotError, destination: string, key: ObjectKey | undefined): string {
-  const cause = withoutPrefix(message, `${destination}: `);
-  return key === undefined ? cause : withoutPrefix(cause, `${key}: `);
-}
-
-function withoutPrefix(text: string, prefix: string): string {
-  return text.startsWith(prefix) ? text.slice(prefix.length) : text;
 }

@@ -74,7 +74,8 @@ function startRun(cluster: Cluster, task: Task): SnapshotRun {
 }
 
 function stillUploadingError(destination: string): SnapshotError {
-  return new SnapshotError('storage_unavailable', `${destination}: still receiving the previous snapshot`, {
+  return new SnapshotError('storage_unavailable', 'still receiving the previous snapshot', {
+    subject: destination,
     advice: 'wait until it has arrived, then run this again',
   });
 }

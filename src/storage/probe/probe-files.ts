@@ -49,8 +49,8 @@ export function serviceTimeMs({ skewMs = 0 }: Storage): number {
 }
 
 /** Returns the message of an error without the location of the probe. */
-export function messageWithoutLocation({ message }: SnapshotError): string {
-  return message.replace(new RegExp(`^.*?${PROBE_NAME_PREFIX}\\S+: `), '');
+export function messageWithoutLocation({ path = '', fact, message }: SnapshotError): string {
+  return isProbe(path) ? fact : message;
 }
 
 /**
@@ -94,9 +94,10 @@ export async function removeProbe(
   const now = new Date(serviceTimeMs(storage));
   const report = await ignoreCodes(protection.inspect(key, now, signal), 'storage_denied', 'not_found');
   const lockEnd = new Date(report?.lockedUntil ?? 0);
-  if (report?.isHeld) throw new SnapshotError('storage_locked', `${storage.name}: ${key}: has a hold`);
+  const location = { subject: storage.name, path: key };
+  if (report?.isHeld) throw new SnapshotError('storage_locked', 'has a hold', location);
   if (lockEnd > now)
-    throw new SnapshotError('storage_locked', `${storage.name}: ${key}: locked until ${formatTime(lockEnd)}`);
+    throw new SnapshotError('storage_locked', `locked until ${formatTime(lockEnd)}`, location);
 
   if (report) {
     const refusal = await tryDeleteVersion(protection, { key, version: report.version }, signal);
@@ -205,7 +206,7 @@ async function listVisible({ storage, prefix }: ProbeTarget, signal: AbortSignal
  * Whether an object is a probe. A probe's name has no dot, so it is never confused with a snapshot whose name
  * the operator has chosen, such as `latest.snap`.
  */
-function isProbe(key: ObjectKey): boolean {
+function isProbe(key: string): boolean {
   const name = baseName(key);
   return name.startsWith(PROBE_NAME_PREFIX) && !name.includes('.');
 }

@@ -239,7 +239,7 @@ async function findInListing(
 ): Promise<Date> {
   for await (const { key: listed, modifiedAt } of storage.list(prefix, signal))
     if (listed === key) return modifiedAt;
-  throw new SnapshotError('storage_failed', `${storage.name}: ${key}: written, but missing from the listing`);
+  throw new SnapshotError('storage_failed', 'written, but missing from the listing').about(storage.name, key);
 }
 
 /** Uploads to a name that is taken, as a second process would that has found the name free a moment ago. */

@@ -223,7 +223,7 @@ async function describeFailure(context: ProofContext, error: SnapshotError): Pro
     error.hasDefaultAdvice && ['storage_denied', 'storage_misconfigured'].includes(error.code);
   const advice = isUnexplained
     ? 'check that the bucket supports these settings, and that the credentials have the permissions for them'
-    : error.advice;
+    : error.parts.advice;
   const failure = error.reworded({ message: `${detail}: ${messageWithoutLocation(error)}`, advice });
   return [{ subject: 'settings', result: 'FAIL', detail, error: failure }];
 }

@@ -39,7 +39,7 @@ export async function copySnapshot(
       throwIfAborted(signal);
       if (hasCode(error, 'storage_exists')) return error;
       if (!(error instanceof SourceError)) throw error;
-      firstFailure ??= error.reworded({ message: `${source.storage.name}: ${name}: ${error.message}` });
+      firstFailure ??= error.about(source.storage.name, name);
     }
   }
   return firstFailure!;

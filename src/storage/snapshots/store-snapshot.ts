@@ -57,7 +57,7 @@ export async function storeSnapshot(
 
   if (replaces) await removeFormerStaticSnapshot(folder, baseName(key), signal);
   if (unsigned === undefined) return { stored, manifest };
-  throw unsigned.reworded({ message: `${unsigned.message}: the snapshot is stored, but not signed` });
+  throw unsigned.reworded({ fact: `${unsigned.fact}: the snapshot is stored, but not signed` });
 }
 
 /** An error of the destination that a snapshot is copied from. */

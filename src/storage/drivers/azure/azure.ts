@@ -16,6 +16,7 @@ import { combinePartChecksums, createMd5, type Part, PartChecksums, sendParts } 
 import { hasLockEnded } from '../../protection.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { accessWithSecret, authorizeCopy, createIdentityCredential } from './credentials.ts';
+import { AZURE_ERRORS } from './errors.ts';
 import { azureProbeOptions, createAzureProtection } from './protection.ts';
 import {
   AZURE_KEYS,
@@ -25,7 +26,6 @@ import {
   findAzureConflicts,
   identifyAccount,
 } from './settings.ts';
-import { AZURE_ERRORS } from './errors.ts';
 
 export const azure: DriverDefinition<typeof AZURE_KEYS> = {
   kind: 'azure',

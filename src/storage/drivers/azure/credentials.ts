@@ -9,8 +9,8 @@ import { SnapshotError } from '../../../errors.ts';
 import type { DriverDeps } from '../../contract.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
-import { type AzureSettings, blobEndpointOf, DEFAULT_BLOB_ENDPOINT } from './settings.ts';
 import { AZURE_ERRORS } from './errors.ts';
+import { type AzureSettings, blobEndpointOf, DEFAULT_BLOB_ENDPOINT } from './settings.ts';
 
 type AzureSdk = typeof import('@azure/storage-blob');
 

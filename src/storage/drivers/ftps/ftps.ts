@@ -15,8 +15,8 @@ import type { DriverDefinition, FileStats } from '../../contract.ts';
 import { createDirectoryDriver, type FileAccess } from '../directory-driver.ts';
 import { ConnectionPool, parseHostPort, SERVER_KEYS } from '../file-server.ts';
 import { toWholeSeconds } from '../whole-seconds.ts';
-import { FtpsSession, isPermanentError, type ListCommand } from './session.ts';
 import { FTPS_ERRORS } from './errors.ts';
+import { FtpsSession, isPermanentError, type ListCommand } from './session.ts';
 
 const keys = {
   ...SERVER_KEYS,

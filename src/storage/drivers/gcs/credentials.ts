@@ -11,8 +11,8 @@ import { SnapshotError, tryOrUndefined } from '../../../errors.ts';
 import type { DriverDeps } from '../../contract.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
-import type { GcsSettings } from './settings.ts';
 import { GCS_ERRORS } from './errors.ts';
+import type { GcsSettings } from './settings.ts';
 
 const TOKEN_URL = 'https://oauth2.googleapis.com';
 const SCOPES = ['https://www.googleapis.com/auth/devstorage.read_write'];
@@ -45,7 +45,8 @@ export async function createAuthHeaderSource(
       const client = key === '' ? auth.getClient() : Promise.resolve(clientFromKeyFile(key, options, google));
       return async () => (await client).getRequestHeaders();
     };
-    if (cached?.key !== key) cached = { key, headers: withLoginTimeout(createLogin, deps.idleMs, GCS_ERRORS) };
+    if (cached?.key !== key)
+      cached = { key, headers: withLoginTimeout(createLogin, deps.idleMs, GCS_ERRORS) };
     return await cached.headers();
   };
 }

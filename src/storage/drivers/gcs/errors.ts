@@ -18,15 +18,35 @@ export const GCS_ERRORS: ErrorRules = {
     };
   },
   meanings: [
-  { name: /^(retentionPolicyNotMet|objectUnderActiveHold)$/, code: 'storage_locked' },
-  { name: /^forbidden$/, text: /' is subject to bucket's retention policy /, code: 'storage_locked' },
-  { name: /^forbidden$/, text: /' is under active [\w-]+ hold /, code: 'storage_locked', advice: 'release the hold with "gcloud storage objects update" if the object is no longer needed' },
-  { name: /^forbidden$/, text: /^Permission denied on Cloud KMS key/, code: 'storage_denied', advice: 'let Cloud Storage use the key: run "gcloud storage service-agent --authorize-cmek=KEY"' },
-  { name: /^quotaExceeded$/, code: 'storage_no_space' },
-  { name: /^(invalid_grant|unauthorized_client)$/, code: 'storage_login_failed' },
-  { name: /^required$/, text: /^Bucket is (a )?requester pays bucket/, code: 'storage_misconfigured', advice: 'set "options.userProject" to the project that pays for the requests' },
-  { name: /^invalid$/, text: /^Cannot insert legacy ACL/, code: 'storage_misconfigured', advice: 'remove "options.acl"' },
-  // `Upload failed` means that Google has only stored part of an upload's last request.
-  { name: /^(Upload failed|rateLimitExceeded)$/, code: 'storage_unavailable' },
+    { name: /^(retentionPolicyNotMet|objectUnderActiveHold)$/, code: 'storage_locked' },
+    { name: /^forbidden$/, text: /' is subject to bucket's retention policy /, code: 'storage_locked' },
+    {
+      name: /^forbidden$/,
+      text: /' is under active [\w-]+ hold /,
+      code: 'storage_locked',
+      advice: 'release the hold with "gcloud storage objects update" if the object is no longer needed',
+    },
+    {
+      name: /^forbidden$/,
+      text: /^Permission denied on Cloud KMS key/,
+      code: 'storage_denied',
+      advice: 'let Cloud Storage use the key: run "gcloud storage service-agent --authorize-cmek=KEY"',
+    },
+    { name: /^quotaExceeded$/, code: 'storage_no_space' },
+    { name: /^(invalid_grant|unauthorized_client)$/, code: 'storage_login_failed' },
+    {
+      name: /^required$/,
+      text: /^Bucket is (a )?requester pays bucket/,
+      code: 'storage_misconfigured',
+      advice: 'set "options.userProject" to the project that pays for the requests',
+    },
+    {
+      name: /^invalid$/,
+      text: /^Cannot insert legacy ACL/,
+      code: 'storage_misconfigured',
+      advice: 'remove "options.acl"',
+    },
+    // `Upload failed` means that Google has only stored part of an upload's last request.
+    { name: /^(Upload failed|rateLimitExceeded)$/, code: 'storage_unavailable' },
   ],
 };

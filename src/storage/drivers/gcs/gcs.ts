@@ -14,11 +14,11 @@ import { SnapshotError } from '../../../errors.ts';
 import type { Driver, DriverDefinition, DriverDeps, ObjectHistory } from '../../contract.ts';
 import { invalidResponseError } from '../../errors.ts';
 import { GcsBucket, OBJECT_FIELDS } from './bucket.ts';
+import { GCS_ERRORS } from './errors.ts';
 import { createGcsProtection } from './protection.ts';
 import { GcsObjectSchema, type Generation, parseDownloadError, toFileStats } from './responses.ts';
 import { GCS_KEYS, type GcsSettings } from './settings.ts';
 import { commonMetadataOf, uploadToGcs } from './upload.ts';
-import { GCS_ERRORS } from './errors.ts';
 
 export const gcs: DriverDefinition<typeof GCS_KEYS> = {
   kind: 'gcp',

@@ -25,11 +25,11 @@ import { manifestFolder } from '../../../snapshot/name.ts';
 import { type Spool, SpoolDirectory } from '../../../snapshot/spool.ts';
 import type { Driver, DriverDefinition, DriverDeps, PutOptions } from '../../contract.ts';
 import { existsError } from '../../errors.ts';
+import { RESTIC_ERRORS } from './errors.ts';
 import { changeRestic, EXTRA_FILE, type ResticProgram, readRestic } from './program.ts';
 import { explainArchived } from './rustic-archive.ts';
 import { dialectOf, localDirectoryOf, prepareProgram, RESTIC_KEYS, type ResticSettings } from './settings.ts';
 import { type ResticSnapshot, ResticSnapshotList, tagsFor } from './snapshot-list.ts';
-import { RESTIC_ERRORS } from './errors.ts';
 
 export const restic: DriverDefinition<typeof RESTIC_KEYS> = {
   kind: 'restic',

@@ -17,30 +17,72 @@ export const S3_ERRORS: ErrorRules = {
     return { status, response, text: `${fact} (status ${status})`, isSelfExplanatory: true };
   },
   meanings: [
-  { name: /^InvalidObjectState$/, code: 'object_cold', advice: 'restore it from the archive tier with "aws s3api restore-object"' },
-  { name: /^ConditionalRequestConflict$/, code: 'storage_exists' },
-  // Garage sends `InvalidDigest` for a part that does not match its checksum.
-  { name: /^(BadDigest|InvalidDigest|XAmzContent(Checksum|SHA256)Mismatch)$/, code: 'storage_mismatch' },
-  // Cloudflare R2 has its own name for a locked object.
-  { name: /^(ObjectLocked|ObjectLockedByBucketPolicy)$/, code: 'storage_locked' },
-  { name: /^(XMinioStorageFull|XMinioAdminBucketQuotaExceeded|QuotaExceeded)$/, code: 'storage_no_space' },
+    {
+      name: /^InvalidObjectState$/,
+      code: 'object_cold',
+      advice: 'restore it from the archive tier with "aws s3api restore-object"',
+    },
+    { name: /^ConditionalRequestConflict$/, code: 'storage_exists' },
+    // Garage sends `InvalidDigest` for a part that does not match its checksum.
+    { name: /^(BadDigest|InvalidDigest|XAmzContent(Checksum|SHA256)Mismatch)$/, code: 'storage_mismatch' },
+    // Cloudflare R2 has its own name for a locked object.
+    { name: /^(ObjectLocked|ObjectLockedByBucketPolicy)$/, code: 'storage_locked' },
+    { name: /^(XMinioStorageFull|XMinioAdminBucketQuotaExceeded|QuotaExceeded)$/, code: 'storage_no_space' },
 
-  { name: /^(InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken)$/, code: 'storage_login_failed' },
-  // Garage has no separate names for a wrong secret key and an unknown access key.
-  { name: /^AccessDenied$/, text: /^Forbidden: (Invalid signature|No such key)/, code: 'storage_login_failed' },
-  { name: /^CredentialsProviderError$/, code: 'storage_login_failed', advice: 'give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the .env file beside the configuration: snapshot.env for snapshot.json, recovery.env for recovery.json (docs/daemon.md#credentials-for-s3)' },
-  { name: /^RequestTimeTooSkewed$/, code: 'storage_login_failed', advice: 'synchronize this host\'s clock with NTP' },
+    {
+      name: /^(InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken)$/,
+      code: 'storage_login_failed',
+    },
+    // Garage has no separate names for a wrong secret key and an unknown access key.
+    {
+      name: /^AccessDenied$/,
+      text: /^Forbidden: (Invalid signature|No such key)/,
+      code: 'storage_login_failed',
+    },
+    {
+      name: /^CredentialsProviderError$/,
+      code: 'storage_login_failed',
+      advice:
+        'give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the .env file beside the configuration: snapshot.env for snapshot.json, recovery.env for recovery.json (docs/daemon.md#credentials-for-s3)',
+    },
+    {
+      name: /^RequestTimeTooSkewed$/,
+      code: 'storage_login_failed',
+      advice: "synchronize this host's clock with NTP",
+    },
 
-  { name: /^NoSuchBucket$/, code: 'storage_misconfigured', advice: 'create the bucket or container, or correct its name' },
-  { name: /^(PermanentRedirect|AuthorizationHeaderMalformed|InvalidRegionName|301)$/, code: 'storage_misconfigured', advice: 'set "s3_region" to the bucket\'s region' },
-  { name: /^NotImplemented$/, code: 'storage_misconfigured', advice: 'remove the settings that this storage service does not support, such as "s3_object_lock" or a part of "s3_options"' },
-  { name: /^(kms:KeyNotFound|KMS\.(NotFound|Disabled)Exception)$/, code: 'storage_misconfigured', advice: 'set "s3_options.SSEKMSKeyId" to a key that exists and is enabled' },
-  { name: /^InvalidRequest$/, text: /^Bucket is missing Object ?Lock ?Configuration/, code: 'storage_misconfigured', advice: 'enable Object Lock on the bucket, or remove "s3_object_lock"' },
+    {
+      name: /^NoSuchBucket$/,
+      code: 'storage_misconfigured',
+      advice: 'create the bucket or container, or correct its name',
+    },
+    {
+      name: /^(PermanentRedirect|AuthorizationHeaderMalformed|InvalidRegionName|301)$/,
+      code: 'storage_misconfigured',
+      advice: 'set "s3_region" to the bucket\'s region',
+    },
+    {
+      name: /^NotImplemented$/,
+      code: 'storage_misconfigured',
+      advice:
+        'remove the settings that this storage service does not support, such as "s3_object_lock" or a part of "s3_options"',
+    },
+    {
+      name: /^(kms:KeyNotFound|KMS\.(NotFound|Disabled)Exception)$/,
+      code: 'storage_misconfigured',
+      advice: 'set "s3_options.SSEKMSKeyId" to a key that exists and is enabled',
+    },
+    {
+      name: /^InvalidRequest$/,
+      text: /^Bucket is missing Object ?Lock ?Configuration/,
+      code: 'storage_misconfigured',
+      advice: 'enable Object Lock on the bucket, or remove "s3_object_lock"',
+    },
 
-  // The response to completing an upload was lost, or the service has removed the upload's parts.
-  { name: /^NoSuchUpload$/, code: 'storage_unavailable' },
-  // S3 sends this with the status 400, which would otherwise count as a configuration error.
-  { name: /^RequestTimeout$/, code: 'storage_unavailable' },
+    // The response to completing an upload was lost, or the service has removed the upload's parts.
+    { name: /^NoSuchUpload$/, code: 'storage_unavailable' },
+    // S3 sends this with the status 400, which would otherwise count as a configuration error.
+    { name: /^RequestTimeout$/, code: 'storage_unavailable' },
   ],
 };
 

@@ -19,6 +19,7 @@ import type { Driver, DriverDefinition, DriverDeps } from '../../contract.ts';
 import { toWholeSeconds } from '../whole-seconds.ts';
 import { BucketClient } from './bucket-client.ts';
 import { BucketLister, type VersionWithHistory } from './bucket-lister.ts';
+import { S3_ERRORS } from './errors.ts';
 import { unquote } from './etag.ts';
 import { ObjectReader } from './object-reader.ts';
 import { LateLocks } from './protection/late-locks.ts';
@@ -26,7 +27,6 @@ import { createS3Protection, s3ProbeOptions } from './protection/protection.ts';
 import { S3_AGENT_KEYS, S3_KEYS, type S3Settings } from './settings.ts';
 import { explainDeniedLock, uploadParametersFor } from './upload-parameters.ts';
 import { Uploader, type UploadIdentity } from './uploader.ts';
-import { S3_ERRORS } from './errors.ts';
 
 export const s3: DriverDefinition<typeof S3_KEYS> = {
   kind: 'aws',

@@ -8,10 +8,14 @@ export const SFTP_ERRORS: ErrorRules = {
     return typeof code === 'number' ? { name: `sftp ${code}` } : {};
   },
   meanings: [
-  { name: /^sftp 2$/, code: 'not_found' },
-  { name: /^sftp 3$/, code: 'storage_denied' },
-  // OpenSSH gives no reason for a failed write. It is almost always a full disk.
-  { name: /^sftp 4$/, code: 'storage_failed', advice: 'check the server\'s free disk space and quotas' },
-  { name: /^sftp 8$/, code: 'storage_misconfigured', advice: 'use another server: this one cannot store snapshots safely' },
+    { name: /^sftp 2$/, code: 'not_found' },
+    { name: /^sftp 3$/, code: 'storage_denied' },
+    // OpenSSH gives no reason for a failed write. It is almost always a full disk.
+    { name: /^sftp 4$/, code: 'storage_failed', advice: "check the server's free disk space and quotas" },
+    {
+      name: /^sftp 8$/,
+      code: 'storage_misconfigured',
+      advice: 'use another server: this one cannot store snapshots safely',
+    },
   ],
 };

@@ -12,9 +12,9 @@ import type { DriverDefinition } from '../../contract.ts';
 import { createDirectoryDriver, type FileAccess } from '../directory-driver.ts';
 import { ConnectionPool, parseHostPort } from '../file-server.ts';
 import { connectSftp } from './connect.ts';
+import { SFTP_ERRORS } from './errors.ts';
 import { readOpenFile, type SftpRequest, type SftpSession, writeOpenFile } from './session.ts';
 import { DEFAULT_SSH_PORT, SFTP_KEYS, type SftpSettings } from './settings.ts';
-import { SFTP_ERRORS } from './errors.ts';
 
 export const sftp: DriverDefinition<typeof SFTP_KEYS> = {
   kind: 'sftp',

@@ -98,6 +98,7 @@ it.concurrent.for<ErrorCase>([
   ['s3', 'put', 400, 'InvalidDigest', 'storage_mismatch', ANY_ADVICE],
   ['s3', 'put', 507, 'XMinioStorageFull', 'storage_no_space', ANY_ADVICE],
   ['gcs', 'list', 404, 'notFound', 'storage_misconfigured', /bucket/],
+  ['gcs', 'list', 301, 'movedPermanently', 'storage_misconfigured', /^correct the settings/],
   ['gcs', 'list', 401, 'authError', 'storage_login_failed', /credentials/],
   ['gcs', 'list', 403, 'forbidden', 'storage_denied', ANY_ADVICE],
   ['gcs', 'list', 400, 'required', 'storage_misconfigured', ANY_ADVICE],

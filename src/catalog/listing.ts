@@ -55,7 +55,6 @@ export interface Listing {
   readonly denied: ReadonlyMap<string, SnapshotError>;
 }
 
-/** A listed revision of the catalog. */
 export interface CatalogFile {
   readonly revision: number;
   /** When the file was stored, by the destination's clock. */
@@ -76,8 +75,8 @@ export interface ListOptions {
    */
   readonly limit?: number;
   /**
-   * Return only the snapshots from before this time. A snapshot with a static name, which each run
-   * overwrites, is always returned, because its name has no time.
+   * Return only the snapshots from before this time. A snapshot with a static name is always returned,
+   * because its name has no time.
    */
   readonly before?: Date | undefined;
   /**
@@ -127,7 +126,6 @@ export async function listSnapshots(
 
 /** The files at a destination by their kind, before any of them is read. */
 interface ListedFiles extends Pick<Listing, 'drills' | 'catalogs' | 'legacyPinFiles'> {
-  /** The objects that are named like snapshots, by name. */
   readonly snapshots: ReadonlyMap<string, ListedObject>;
   /** The manifest and the markers of each snapshot, by the snapshot's name. */
   readonly metadata: ReadonlyMap<string, readonly ListedObject[]>;
@@ -146,8 +144,8 @@ async function listFiles(
   const { storage, prefix } = folder;
   const isWanted = (name: string) => {
     const time = takenAt(name);
-    // A name without a time is a static name, which each run overwrites. Only the static name of this
-    // destination counts, because another destination might store its static snapshot in the same folder.
+    // A name without a time is a static name. Only the static name of this destination counts, because
+    // another destination might store its static snapshot in the same folder.
     if (!time) return isStatic(folder, name);
     return !before || time < before;
   };
@@ -223,7 +221,6 @@ function toCatalogFile(revision: number, file: ListedObject): CatalogFile {
   };
 }
 
-/** Removes a snapshot from the cache if it or its metadata is no longer listed. */
 function evictDeleted(cache: SnapshotCache, { snapshots, metadata }: ListedFiles): void {
   for (const name of cache.keys()) if (!metadata.has(name) || !snapshots.has(name)) cache.delete(name);
 }

@@ -26,7 +26,6 @@ export const CatalogMemorySchema = v.object({
 });
 export type CatalogMemory = Parsed<typeof CatalogMemorySchema>;
 
-/** Returns the names of all files that must be at the destination. */
 export function expectedFiles({ catalog, seen }: CatalogMemory): readonly string[] {
   return [...seen, ...(catalog?.files ?? [])];
 }
@@ -44,8 +43,7 @@ export function rememberCatalog(
   if (!catalog || !supersedes(catalog, remembered, signatures !== undefined))
     return { catalog: remembered, catalog_version, seen };
   // If the new catalog shows that an operator has run `accept missing`, no file may still count as missing.
-  // So `seen`, this node's own list of expected files, is cleared. The next listing adds the files back that
-  // still exist.
+  // So `seen` is cleared. The next listing adds the files back that still exist.
   const wasAcceptedSince = catalog.missing_accepted_at !== (remembered?.missing_accepted_at ?? null);
   return { catalog, catalog_version, seen: wasAcceptedSince ? [] : selectNewerFiles(catalog, seen) };
 }

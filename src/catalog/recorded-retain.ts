@@ -1,7 +1,7 @@
 // The catalog records the setting `retain`, and retention applies that record instead of the node's own
 // setting. A rule that keeps more is recorded at once. A rule that keeps less has to be in use for two days,
-// without any other rule in between. That leaves time to correct a typo, and for the other nodes to contradict
-// a clone or a misconfigured leader.
+// without any other rule in between. That leaves time to correct a typo, and for the other nodes to
+// contradict a clone or a misconfigured leader.
 
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
@@ -41,7 +41,6 @@ export interface RetainContext {
   readonly now: Date;
 }
 
-/** Returns what the next catalog records about `retain`, given the record in the previous catalog. */
 export function recordRetain(
   recorded: { readonly retain: RetentionPolicy | null; readonly lower_retain: LowerRetain | null },
   { retain: own, isRetainConfirmed, node, now }: RetainContext,

@@ -1,5 +1,5 @@
-// Reads the *metadata* of a listed snapshot: its manifest, and the damage marker that a failed verification
-// leaves next to it. `listing.ts` caches the result, and derives the snapshot's state from it.
+// Reads the *metadata* of a listed snapshot: its manifest and its damage marker. `listing.ts` caches the
+// result, and derives the snapshot's state from it.
 
 import type { Fields } from '../base/fields.ts';
 import { joinKey } from '../base/object-key.ts';
@@ -44,7 +44,6 @@ export interface SnapshotObject extends Omit<ListedObject, 'key'> {
   readonly name: string;
   /** When the snapshot was taken, or when it was stored if its name has no time. */
   readonly time: Date;
-  /** The snapshot's manifest and markers, as they were listed. */
   readonly metadata: readonly ListedObject[];
 }
 
@@ -57,7 +56,6 @@ type PreviousFindings = Omit<CachedSnapshot, 'sum'>;
  */
 type MarkerState = 'none' | 'current' | 'outdated' | 'unreadable';
 
-/** The description of the damage to show for a snapshot, by the state of its damage marker. */
 const DAMAGE_BY_MARKER: Readonly<Record<MarkerState, string | undefined>> = {
   none: undefined,
   current: VERIFICATION_FAILED,
@@ -66,8 +64,8 @@ const DAMAGE_BY_MARKER: Readonly<Record<MarkerState, string | undefined>> = {
 };
 
 /**
- * Reads the manifest and the damage marker of a snapshot. If the manifest is unusable, the result has the
- * error in its place. Rejects if the destination itself fails.
+ * If the manifest is unusable, the result has the error in its place. Rejects if the destination itself
+ * fails.
  */
 export async function readSnapshotMetadata(
   folder: SnapshotFolder,

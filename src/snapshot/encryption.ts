@@ -184,8 +184,7 @@ async function createDecrypter(identity: SecretSource) {
 }
 
 /**
- * Returns the public key (age's recipient) that belongs to the first secret key in `identity`. The key is
- * only read on demand.
+ * Returns the public key that belongs to the first secret key in `identity`. The key is only read on demand.
  */
 export function recipientsOf(identity: SecretSource): Recipients {
   return {

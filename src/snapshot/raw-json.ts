@@ -124,8 +124,8 @@ class CanonicalWriter {
 }
 
 /**
- * Sorts names as `JSON.stringify` does for an object with sorted fields, because existing signatures depend on
- * that: array indexes come first, in numeric order.
+ * Sorts names as `JSON.stringify` does for an object with sorted fields, because existing signatures depend
+ * on that: array indexes come first, in numeric order.
  */
 function sortNames(fields: RawFields): readonly string[] {
   const ranked = [...fields.keys()].map((name) => ({ name, rank: rankOf(name) }));

@@ -20,7 +20,6 @@ export function parseFields(json: Buffer): Fields {
   throw notARecordError();
 }
 
-/** Whether a JSON value has more than this many levels of objects and lists. */
 export function isNestedDeeperThan(value: unknown, levels: number): boolean {
   if (typeof value !== 'object' || value === null) return false;
   return levels === 0 || Object.values(value).some((inner) => isNestedDeeperThan(inner, levels - 1));
@@ -94,7 +93,6 @@ export const HostName = v.pipe(
  */
 export const Word = v.pipe(v.string(), v.regex(/^[\w.+:@/~-]{0,200}$/));
 
-/** A `Word` that is not empty. */
 export const Id = v.pipe(Word, v.nonEmpty());
 
 /**

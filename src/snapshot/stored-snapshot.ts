@@ -1,7 +1,5 @@
 // A `StoredSnapshot` is what a listing knows about a snapshot at a destination without reading the snapshot
 // itself: its size and times, its manifest, and its state, such as verified or damaged.
-//
-// A *safety snapshot* is one that the command `restore` takes right before it replaces the cluster's data.
 
 import * as v from 'valibot';
 import { DateString, type Parsed } from '../base/schema.ts';
@@ -19,7 +17,6 @@ export const INACCESSIBLE_FILE_CODES = ['storage_denied', 'object_cold', 'storag
 const ManifestSummarySchema = v.object({
   ...v.omit(ManifestSchema, ['raft_servers', 'recipients', 'canary', 'records', 'engines', 'mounts', 'notes'])
     .entries,
-  /** The IDs of the raft nodes. */
   raft_nodes: v.array(v.string()),
   /** The addresses of the raft nodes. Version 2.0 did not record them. */
   raft_addresses: v.optional(v.array(v.string()), []),
@@ -164,7 +161,6 @@ export function latestVerified(
   return latestFirst.find((snapshot) => isVerifiedRegularSnapshot(snapshot) && !isInFuture(snapshot, now));
 }
 
-/** Whether the snapshot is verified and is not a safety snapshot. */
 export function isVerifiedRegularSnapshot(snapshot: StoredSnapshot): boolean {
   return snapshot.state === 'verified' && !isSafetySnapshot(snapshot);
 }

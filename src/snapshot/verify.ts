@@ -10,7 +10,6 @@ import { type Manifest, manifestFieldsOf } from './manifest.ts';
  * `onRecord` get the decrypted archive.
  */
 export interface VerifySnapshotOptions extends VerifyArchiveOptions {
-  /** The manifest to compare the snapshot with, if it has one. */
   readonly manifest: Manifest | undefined;
   /** The age secret key. It is only needed if the snapshot is encrypted. */
   readonly identity: SecretSource | undefined;

@@ -32,7 +32,6 @@ export type MassDeletion = Parsed<typeof MassDeletionSchema>;
 
 type Counts = Pick<Manifest, 'name' | 'records' | 'engines' | 'mounts'>;
 
-/** What all the compared manifests together know about a secrets engine. */
 interface Engine {
   readonly uuid: string;
   readonly type: EngineData['type'];
@@ -161,8 +160,8 @@ function labelOf({ uuid, paths }: Engine, pinned: Counts): string {
 export function describeMassDeletions(deletions: readonly MassDeletion[]): readonly string[] {
   const descriptions: { readonly lost: number; readonly text: string }[] = [];
   for (const [mount, deletionsOfMount] of Map.groupBy(deletions, (deletion) => deletion.mount)) {
-    // KV version 1 is only counted in secrets while `sys/mounts` can be read, so the deletions of one engine can
-    // have different units. Prefer the number of secrets, which means more to an operator.
+    // KV version 1 is only counted in secrets while `sys/mounts` can be read, so the deletions of one engine
+    // can have different units. Prefer the number of secrets, which means more to an operator.
     const inSecrets = deletionsOfMount.filter(({ unit }) => unit === 'secrets');
     const described = inSecrets.length > 0 ? inSecrets : deletionsOfMount;
     const before = Math.max(...described.map((deletion) => deletion.before));

@@ -1,7 +1,6 @@
 // This folder detects a mass deletion: a secrets engine has less than half of the data that it had in a
-// snapshot from the past day. Each finding pins a snapshot from before the
-// deletion until an operator accepts it. This file selects and reads the manifests, and `compare-counts.ts` compares
-// them.
+// snapshot from the past day. Each finding pins a snapshot from before the deletion until an operator accepts
+// it. This file selects and reads the manifests, and `compare-counts.ts` compares them.
 
 import { inParallel } from '../../base/async/parallel.ts';
 import { DAY_MS } from '../../base/units.ts';
@@ -63,8 +62,8 @@ export async function checkForMassDeletion(
   if (!latest || !previous || !isNew(latest.name)) return { deletions: [] };
 
   // Two snapshots are always compared with the latest snapshot, however old they are: its predecessor, and
-  // the last snapshot that was already checked. Otherwise, a deletion during an outage of more than a day would
-  // go unnoticed.
+  // the last snapshot that was already checked. Otherwise, a deletion during an outage of more than a day
+  // would go unnoticed.
   const lastChecked = earlier.find(({ name }) => !isNew(name)) ?? previous;
   const selected = new Set([previous, lastChecked, ...sampleOfPastDay(earlier, rules)]);
   const compared = earlier.filter((snapshot) => selected.has(snapshot));

@@ -27,7 +27,6 @@ export interface ArchiveMeta {
   readonly writtenAt: Date;
 }
 
-/** Facts about an archive, collected while it is read. */
 export class ArchiveFindings {
   meta: ArchiveMeta | undefined;
   /** The number of records in state.bin. */
@@ -106,8 +105,13 @@ const ENGINE_PREFIX = /^(?:namespaces\/[^/]+\/)?logical\/([^/]{1,64})\//;
  * Matches records that the server creates and deletes by the thousand: the cubbyholes of wrapped tokens,
  * certificates, the orders of ACME clients, and one-time passwords for SSH.
  */
-const TRANSIENT_KEY =
-  /\/(?:response|wrapinfo|(?:certs|revoked)\/[0-9a-f]{2}(?:-[0-9a-f]{2}){7,}|acme\/accounts\/[^/]+\/(?:orders|authorizations)\/[^/]+|otp\/[0-9a-f]{64})$/;
+const TRANSIENT_KEY_PATTERNS = [
+  'response|wrapinfo',
+  '(?:certs|revoked)/[0-9a-f]{2}(?:-[0-9a-f]{2}){7,}',
+  'acme/accounts/[^/]+/(?:orders|authorizations)/[^/]+',
+  'otp/[0-9a-f]{64}',
+];
+const TRANSIENT_KEY = new RegExp(`/(?:${TRANSIENT_KEY_PATTERNS.join('|')})$`);
 
 /**
  * At most this many secrets engines are counted. A cluster can have more. The limit is needed because every
@@ -196,7 +200,6 @@ function* readRecords(bytes: ByteReader, size: number, findings: ArchiveFindings
   }
 }
 
-/** Adds the record to the counter of its secrets engine, if it belongs to one. */
 function countRecord(key: string, findings: ArchiveFindings): void {
   const [prefix, uuid] = ENGINE_PREFIX.exec(key) ?? [];
   if (!prefix || !uuid || TRANSIENT_KEY.test(key)) return;
@@ -210,11 +213,9 @@ function countRecord(key: string, findings: ArchiveFindings): void {
   counter.add(key.slice(prefix.length));
 }
 
-/** The numbers of the protobuf fields in a record. */
 const KEY_FIELD = 1;
 const VALUE_FIELD = 2;
 
-/** Returns the value of a record, without copying or decrypting it. */
 export function readValue(record: Buffer): Buffer {
   return readField(record, VALUE_FIELD) ?? Buffer.alloc(0);
 }
@@ -276,7 +277,7 @@ function inspectSeal(value: Buffer, findings: ArchiveFindings): void {
     findings.missingRecords.delete(describeMissing(WRAPPED_ROOT_KEY));
 }
 
-/** Reads `core/seal-config`. Returns undefined if the server has encrypted it. */
+/** Returns undefined if the server has encrypted the record. */
 export function parseSeal(value: Buffer | undefined): ArchiveFindings['seal'] {
   const config = tryParse(SealConfigSchema, parseJson(String(value)));
   if (!config) return undefined;

@@ -18,7 +18,6 @@ import { ArchiveFindings, type ArchiveMeta, type OnRecord, readArchiveContents }
 import { ByteReader } from './byte-reader.ts';
 import { damagedArchiveError } from './damaged-archive-error.ts';
 
-/** Describes a verified archive. */
 export interface ArchiveSummary extends Content, Omit<ArchiveFindings, 'meta' | 'missingRecords'> {
   readonly meta: ArchiveMeta;
   /**
@@ -96,7 +95,6 @@ export async function verifyArchive(
   }
 }
 
-/** Passes everything that zlib outputs to the parser. */
 async function parseDecompressed(gunzip: Gunzip, contents: ByteReader): Promise<void> {
   try {
     for await (const bytes of gunzip) {

@@ -10,11 +10,9 @@ import { createHash } from 'node:crypto';
 export class ByteReader {
   /** How many bytes of the stream the parser has read. */
   position = 0;
-  /** Whether the parser has finished. */
   isDone = false;
   readonly #parser: Iterator<void, void>;
   #chunk: Buffer = Buffer.alloc(0);
-  /** The position of the next unread byte in the current chunk. */
   #offset = 0;
   /** A value that spans several chunks is copied into this buffer, which is reused. */
   #joinBuffer = Buffer.alloc(0);

@@ -1,8 +1,6 @@
 import { SnapshotError } from '../../errors.ts';
 
-/**
- * Returns an `archive_corrupt` error. `problem` continues the text "archive: ", for example "is incomplete".
- */
+/** `problem` continues the text "archive: ", for example "is incomplete". */
 export function damagedArchiveError(problem: string, cause?: unknown): SnapshotError {
   return new SnapshotError('archive_corrupt', `archive: ${problem}`, cause === undefined ? {} : { cause });
 }

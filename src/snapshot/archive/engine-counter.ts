@@ -40,18 +40,21 @@ const CUBBYHOLE_KEY = /^(?:(?<randomId>[0-9A-Za-z]{24})|[0-9a-f]{40})\//;
 /**
  * The PKI, SSH and identity secrets engines write these records by themselves, even if nobody ever uses them.
  */
-const BOOKKEEPING_KEY =
-  /^(?:config\/(?:legacyMigrationBundleLog|migrationLog|auto-tidy-last-run)|(?:unified-)?crls\/config|oidc_provider\/(?:assignment\/allow_all|provider\/default)|oidc_tokens\/(?:named_keys\/default|public_keys\/[0-9a-f-]{36}))$/;
+const BOOKKEEPING_KEY_PATTERNS = [
+  'config/(?:legacyMigrationBundleLog|migrationLog|auto-tidy-last-run)',
+  '(?:unified-)?crls/config',
+  'oidc_provider/(?:assignment/allow_all|provider/default)',
+  'oidc_tokens/(?:named_keys/default|public_keys/[0-9a-f-]{36})',
+];
+const BOOKKEEPING_KEY = new RegExp(`^(?:${BOOKKEEPING_KEY_PATTERNS.join('|')})$`);
 
-/** Counts the records of one secrets engine. */
 export class EngineCounter {
-  /** The number of all records that were added. */
   records = 0;
   #bookkeepingRecords = 0;
   readonly #kvV2 = { secrets: 0, versions: 0, bookkeeping: 0, isDetected: false };
   readonly #cubbyhole = { records: 0, hasRandomId: false };
 
-  /** Counts one record. `key` is the part of its key after `logical/<engine UUID>/`. */
+  /** `key` is the part of the record's key after `logical/<engine UUID>/`. */
   add(key: string): void {
     this.records += 1;
     if (this.#addIfKvV2(key)) return;

@@ -101,7 +101,6 @@ function computeChecksum(header: Buffer): number {
   return sum;
 }
 
-/** Returns how many bytes of padding follow a file of this size. */
 export function paddingOf(size: number): number {
   return (TAR_BLOCK_BYTES - (size % TAR_BLOCK_BYTES)) % TAR_BLOCK_BYTES;
 }

@@ -76,7 +76,6 @@ export function openBarrier(archive: SealedArchive, keys: readonly Secret[]): Ba
   throw wrongKeysError('these unseal keys cannot decrypt it');
 }
 
-/** Holds the keys of an unsealed archive, and decrypts its records. */
 export class Barrier {
   /** The key that the unseal keys combine into. */
   readonly #unsealKey: Buffer;
@@ -91,7 +90,6 @@ export class Barrier {
     this.#keysByTerm = keys;
   }
 
-  /** Returns the ID of the cluster, or undefined if the archive has none. */
   readClusterId({ sealedRecords }: SealedArchive): string | undefined {
     const info = sealedRecords.get(LOCAL_CLUSTER_KEY);
     return info && this.openJson(LOCAL_CLUSTER_KEY, info, ClusterInfoSchema).id;
@@ -165,7 +163,7 @@ function isValidShare(bytes: Buffer): boolean {
   return bytes.length === SHARE_BYTES && bytes.at(-1) !== 0;
 }
 
-/** Decodes unseal keys. Leaves out invalid keys. It also leaves out duplicates, as servers do. */
+/** Leaves out invalid keys and, as servers do, duplicates. */
 export function distinctShares(keys: readonly Secret[]): readonly Buffer[] {
   const shares: Buffer[] = [];
   for (const key of keys) {
@@ -179,7 +177,7 @@ function wrongKeysError(message: string): SnapshotError {
   return new SnapshotError('wrong_unseal_keys', `archive: ${message}`);
 }
 
-/** Decrypts the root key. Returns undefined if the unseal key is wrong. */
+/** Returns undefined if the unseal key is wrong. */
 function unwrapRootKey(unsealKey: Buffer, wrappedRootKey: Buffer): Buffer | undefined {
   const encrypted = readField(wrappedRootKey, CIPHERTEXT_FIELD);
   const list = encrypted && decrypt(unsealKey, encrypted);

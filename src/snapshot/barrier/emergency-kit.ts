@@ -40,7 +40,6 @@ export interface UnsealKeys {
 /** This first field marks a file as a kit. Its value is the version of the format. */
 const FORMAT_FIELD = 'vault_emergency_kit';
 
-/** Returns the contents of the kit's file. */
 export function formatKit(kit: EmergencyKit): string {
   const [root_key, seal_config] = [kit.root_key, kit.seal_config].map((value) => value.toString('base64'));
   const fields = { [FORMAT_FIELD]: 1, ...kit, root_key, seal_config, sha256: checksumOf(kit) };

@@ -19,7 +19,6 @@ const VERSION_VALUE = { json: 1 };
 const MAP_ENTRY = { key: 1, value: 2 };
 const TIME = { seconds: 1, nanoseconds: 2 };
 
-/** One version of a secret in KV version 2. */
 export interface SecretVersion {
   readonly number: number;
   readonly createdAt: Date;
@@ -37,7 +36,6 @@ export class KvMetadata {
   readonly name: string;
   readonly #message: Message;
 
-  /** `recordKey` names the record in errors. */
   constructor(plaintext: Buffer, recordKey: string) {
     this.#message = new Message(plaintext, recordKey);
     this.name = this.#message.text(METADATA.name);
@@ -69,7 +67,7 @@ export class KvMetadata {
   }
 }
 
-/** Returns the JSON in the record of one version. `recordKey` names the record in errors. */
+/** Returns the JSON in the record of one version. */
 export function decodeKvValue(plaintext: Buffer, recordKey: string): string {
   return new Message(plaintext, recordKey).text(VERSION_VALUE.json);
 }
@@ -108,7 +106,6 @@ class Message {
     return this.#buffers(field).length > 0;
   }
 
-  /** Returns the nested message in a field. */
   child(field: number): Message {
     return new Message(this.#lastBuffer(field), this.#recordKey);
   }

@@ -74,7 +74,6 @@ const MAX_TABLE_BYTES = 16 * 1024 * 1024;
 export class MountTable {
   /** The mounts by the key prefix of their records. */
   readonly mounts = new Map<string, Mount>();
-  /** The path of each mount by its UUID. */
   readonly pathsByUuid = new Map<string, string>();
   /** The path of each namespace by its UUID. The root namespace has an empty UUID and an empty path. */
   readonly namespaces = new Map([['', '']]);
@@ -84,7 +83,6 @@ export class MountTable {
    * parent's tables cannot be decrypted.
    */
   readonly #unnamedNamespaces = new Set<string>();
-  /** The paths of namespaces with their own seal. */
   readonly #sealedPaths = new Set<string>();
   /** The encrypted tables of the current namespace, by key. */
   readonly #unparsedTables = new Map<string, Buffer>();

@@ -6,7 +6,6 @@
 
 import { toShellWord } from '../../base/text/shell-word.ts';
 
-/** Returns the sealed namespace that contains the path, or undefined if none does. */
 export function findSealedNamespace(sealedNamespaces: readonly string[], path: string): string | undefined {
   return sealedNamespaces.find((namespace) => path.startsWith(namespace));
 }

@@ -114,11 +114,9 @@ export class SecretReader {
   readonly records = new Map<string, Buffer>();
   readonly #options: SecretReaderOptions;
   readonly #table = new MountTable();
-  /** The paths of secrets engines and auth methods by UUID. */
   readonly mounts: ReadonlyMap<string, string> = this.#table.pathsByUuid;
   /** The paths of namespaces by UUID, except for those inside a namespace with its own seal. */
   readonly namespaces: ReadonlyMap<string, string> = this.#table.namespaces;
-  /** How many mounts were known before the current pass. */
   #previousMountCount = 0;
   #barrier: Barrier | undefined;
   #lastKey = '';
@@ -170,7 +168,6 @@ export class SecretReader {
     return this.#table.sealedNamespaces;
   }
 
-  /** Whether all wanted secrets are found. */
   isComplete(): boolean {
     const hasAllValues = this.#awaitingSalt.size === 0 && this.#awaitingValue.size === 0;
     return hasAllValues && this.#options.paths.every((path) => this.found.has(path));
@@ -204,7 +201,8 @@ export class SecretReader {
       const message = `${path}: cannot be decrypted, because the namespace ${namespace} has its own seal`;
       const open = 'run "vault-snapshotd shell --before TIME" with a time when it existed';
       const unseal = `run "${formatUnsealCommand(namespace)}" with the keys of that namespace`;
-      const advice = `${open}. There, ${unseal}, and copy it: see docs/openbao.md#namespaces-with-their-own-unseal-keys`;
+      const guide = 'docs/openbao.md#namespaces-with-their-own-unseal-keys';
+      const advice = `${open}. There, ${unseal}, and copy it: see ${guide}`;
       throw new SnapshotError('check_failed', message, { advice });
     }
   }
@@ -240,7 +238,6 @@ export class SecretReader {
     this.#awaitingValue.clear();
   }
 
-  /** Returns the section that starts with this key. */
   #identifySection(key: string): Section {
     const [prefix, namespaceUuid = '', corePrefix] = SECTION_PREFIX.exec(key)!;
     if (corePrefix) return { kind: 'mount tables', prefix };
@@ -414,7 +411,6 @@ export class SecretReader {
     return false;
   }
 
-  /** Whether a wanted secret could be in this mount or folder. */
   #mightContainWanted(folder: string): boolean {
     return this.#options.paths.some(
       (wanted) => wanted.startsWith(folder) || matchesWantedPath(folder, wanted),

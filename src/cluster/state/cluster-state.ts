@@ -311,3 +311,14 @@ function toMovedDestination(destination: DestinationState, now: Time): Destinati
 export function toTime(ms: number): Time {
   return new Date(ms).toISOString();
 }
+
+export function latestOf(times: readonly (Time | undefined)[]): Time | undefined {
+  return times
+    .filter((time) => time !== undefined)
+    .sort()
+    .at(-1);
+}
+
+export function notBefore(time: Time, earliest: Time | undefined): Time {
+  return earliest !== undefined && earliest > time ? earliest : time;
+}

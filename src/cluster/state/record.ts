@@ -14,23 +14,16 @@ import {
 } from '../../catalog/memory.ts';
 import type { SnapshotError } from '../../errors.ts';
 import { takenAt } from '../../snapshot/name.ts';
-import {
-  isInFuture,
-  isVerifiedRegularSnapshot,
-  MAX_CLOCK_SKEW_MS,
-  type StoredSnapshot,
-  wasStoredPromptly,
-} from '../../snapshot/stored-snapshot.ts';
+import { MAX_CLOCK_SKEW_MS, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Destination, DestinationListing } from '../cluster.ts';
-import { isLatestLost } from '../due.ts';
+import { findLast, isLatestLost } from '../schedule-start.ts';
 import {
   type CanaryStep,
   type ClusterState,
   type DestinationState,
   type Failure,
   type JobState,
-  type LastSnapshot,
   latestDrill,
   type Time,
   toFailure,
@@ -185,36 +178,6 @@ function withLaterUploads(
   );
   const names = new Set(later.map(({ name }) => name));
   return [...later, ...snapshots.filter(({ name }) => !names.has(name))];
-}
-
-/** Returns the latest good snapshot, from which the schedule continues. */
-function findLast(
-  { last, is_per_node }: DestinationState,
-  snapshots: readonly StoredSnapshot[],
-  role: ClusterState['role'],
-  now: Date,
-): LastSnapshot | undefined {
-  // A standby counts unreadable snapshots, too. If it cannot read manifests, the file names are its only
-  // evidence that the leader's daemon works.
-  const countsAsLast = (snapshot: StoredSnapshot) =>
-    isVerifiedRegularSnapshot(snapshot) || (role === 'standby' && snapshot.state === 'unreadable');
-  const latest = snapshots.find((snapshot) => countsAsLast(snapshot) && !isInFuture(snapshot, now));
-  if (!latest) return undefined;
-  // If it is still the same snapshot, keep the existing record, whose time of upload is more precise.
-  if (latest.taken_at === last?.taken_at) return last;
-
-  const { taken_at, stored_at } = latest;
-  // The schedule usually continues from the time of the upload, with three exceptions. First, a snapshot that
-  // arrives hours after it was taken is a copy of an old snapshot, and must not postpone the next snapshot. A
-  // standby makes no such exception: it assumes that the leader's upload was slow.
-  const isCopy = role !== 'standby' && !wasStoredPromptly(latest);
-  // Second, the upload time can be in the future, because some FTPS servers report local time as UTC.
-  // Counting from that time would delay the alert about an overdue snapshot by hours.
-  const isAhead = Date.parse(stored_at) > now.getTime() + MAX_CLOCK_SKEW_MS;
-  // Third, the upload can seem to be earlier than the snapshot, if the node's clock is ahead of the
-  // destination's clock. In all three cases, the schedule continues from `taken_at` instead.
-  const from = stored_at > taken_at && !isCopy && !isAhead ? stored_at : taken_at;
-  return { ...latest, from, counts_as_own: is_per_node };
 }
 
 export interface JobRun {

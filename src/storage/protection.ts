@@ -36,7 +36,6 @@ export function isLockOrHold({ type }: Safeguard): boolean {
   return type === 'lock' || type === 'hold';
 }
 
-/** What the service reports about one safeguard of an object. */
 export interface Evidence {
   /**
    * `reported` means that the object has the safeguard, and `missing` that it lacks it. With `unknown`, the
@@ -53,7 +52,6 @@ export interface Evidence {
   readonly reportedKey?: string | undefined;
 }
 
-/** What the service reports about the locks, the encryption and the storage class of an object. */
 export interface ObjectReport {
   /** The ID of the object's version. It is undefined if the bucket has no versioning. */
   readonly version?: string | undefined;
@@ -67,7 +65,6 @@ export interface ObjectReport {
   readonly findings: readonly Finding[];
 }
 
-/** A safeguard, together with what the service reports about it. */
 export type Finding = Safeguard & Evidence;
 
 export interface ListedVersion {
@@ -79,29 +76,26 @@ export interface ListedVersion {
 
 export interface VersionedKey {
   readonly key: ObjectKey;
-  /** The ID of the version. It is undefined if the bucket has no versioning. */
   readonly version?: string | undefined;
 }
 
 /**
- * How the upload of a probe, a test object of the `check` command, differs from the settings. A `protected`
- * probe is stored like a snapshot, but its lock ends at `lockedUntil`. Without that date, it has no lock. An
- * `invented key` probe asks for `INVENTED_KEY` instead of the configured key.
+ * How the upload of a probe differs from the settings. A `protected` probe is stored like a snapshot, but its
+ * lock ends at `lockedUntil`. Without that date, it has no lock. An `invented key` probe asks for
+ * `INVENTED_KEY` instead of the configured key.
  */
 export type ProbeVariant =
   | { readonly type: 'protected'; readonly lockedUntil?: string | undefined }
   | { readonly type: 'invented key' };
 
-/**
- * The name of an encryption key that does not exist. The `check` command tests that the service rejects it.
- */
+/** The `check` command tests that the service rejects this key. */
 export const INVENTED_KEY = 'vault-snapshotd-no-such-key';
 
 export type UploadRole = 'snapshot' | 'other';
 
 /**
  * The requests with which a bucket's safeguards are inspected and tested. The methods that delete a version
- * or remove its protection must only be used on probes, the test objects of the `check` command.
+ * or remove its protection must only be used on probes.
  */
 export interface BucketProtection {
   readonly safeguards: readonly Safeguard[];
@@ -132,7 +126,6 @@ export interface BucketProtection {
 /** The end of a lock can be off by this much, because services round it. */
 export const LOCK_TOLERANCE_MS = MINUTE_MS;
 
-/** Returns the earliest acceptable end of the lock, for a snapshot that was taken at `startMs`. */
 export function minLockEndOf({ durationMs = 0, endsAt }: Safeguard, startMs: number): Date {
   const endMs = endsAt === undefined ? startMs + durationMs : Date.parse(endsAt);
   return new Date(endMs - LOCK_TOLERANCE_MS);

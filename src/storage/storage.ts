@@ -54,7 +54,6 @@ export class Storage {
   skewMs: number | undefined;
   readonly #deps: DriverDeps;
   readonly #openDriver: () => Promise<Driver>;
-  /** The driver, once it has been opened. */
   #driver: Driver | undefined;
   /**
    * Maps each unfinished call of the driver to its start time. This reveals calls that hang forever, as they
@@ -76,31 +75,25 @@ export class Storage {
     });
   }
 
-  /** Updates `skewMs` from a time that the destination has just reported. An invalid date is ignored. */
   compareClock(time: Date): void {
     const skewMs = Date.now() - time.getTime();
     if (!Number.isNaN(skewMs)) this.skewMs = skewMs;
   }
 
-  /** Returns the path or URL of an object, for messages. */
   locate(key: ObjectKey): string {
     return this.#driver?.locate(key) ?? `${this.name}: ${key}`;
   }
 
-  /** Names the permission to read objects, for messages. */
   get readPermission(): string {
     const name = this.definition.advice?.readPermission;
     return name ? `the permission ${name}` : 'permission to read files';
   }
 
-  /** Whether the service can copy an object by itself. This is false until the destination has been used. */
+  /** This is false until the destination has been used. */
   get canCopy(): boolean {
     return this.#driver?.canCopy ?? false;
   }
 
-  /**
-   * Returns an empty checksum of the type that `stat` reports, or undefined if the destination reports none.
-   */
   async checksum(signal: AbortSignal): Promise<Checksum | undefined> {
     return await this.#call('', signal, async (driver) => driver.checksum?.());
   }
@@ -168,7 +161,6 @@ export class Storage {
     return this.#stream(key, signal, (driver, callSignal) => driver.read(key, callSignal));
   }
 
-  /** Returns undefined if the object does not exist. */
   async stat(key: ObjectKey, signal: AbortSignal): Promise<StoredObject | undefined> {
     const pending = this.#call(key, signal, (driver, callSignal) => driver.stat(key, callSignal));
     const stats = await ignoreCodes(pending, 'not_found');
@@ -206,10 +198,6 @@ export class Storage {
     await ignoreCodes(deleting, 'not_found');
   }
 
-  /**
-   * Returns the driver's `BucketProtection`, with the errors and timeouts of this class. Returns undefined if
-   * the destination is not a bucket.
-   */
   async protection(signal: AbortSignal): Promise<BucketProtection | undefined> {
     const protection = await this.#call('', signal, async (driver) => driver.protection);
     if (!protection) return undefined;
@@ -237,19 +225,16 @@ export class Storage {
     };
   }
 
-  /** Returns the free space in bytes, or infinity if the destination cannot report it. */
   async freeSpace(signal: AbortSignal): Promise<number> {
     const askDriver = async (driver: Driver, callSignal: AbortSignal) => driver.freeSpace?.(callSignal);
     return (await this.#call('', signal, askDriver)) ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Removes partial uploads of killed processes and returns their names. */
   async sweep(prefix: KeyPrefix, signal: AbortSignal): Promise<readonly string[]> {
     const sweep = async (driver: Driver, callSignal: AbortSignal) => driver.sweep?.(prefix, callSignal);
     return (await this.#call(prefix, signal, sweep)) ?? [];
   }
 
-  /** Returns the features that this service lacks, although other services of its kind have them. */
   async findLimitations(prefix: KeyPrefix, signal: AbortSignal): Promise<readonly Limitation[]> {
     const find = async (driver: Driver, callSignal: AbortSignal) =>
       driver.findLimitations?.(prefix, callSignal);
@@ -356,7 +341,6 @@ const MIN_FINISH_BYTES_PER_MS = 10_000;
  * data, because the destination is not to blame for that delay.
  */
 class UploadSource {
-  /** The error that reading the data has thrown, if any, for example because the snapshot is damaged. */
   failure: unknown;
   readonly #idle: IdleTimeout;
 

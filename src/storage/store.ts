@@ -74,14 +74,12 @@ type UploadState =
   /** Our object is defective, and deleting it has failed with `error`. */
   | { readonly name: 'needs deletion'; readonly defect: Defect; readonly error: SnapshotError };
 
-/** The result of comparing the object at the destination with the sent data. */
 type Comparison =
   /** The object matches. If `stored.readError` is set, its content could not be compared. */
   | { readonly isMatch: true; readonly stored: StoreResult }
   /** The object differs. `stored` is undefined if there is no object at all. */
   | { readonly isMatch: false; readonly stored: StoredObject | undefined };
 
-/** One call of `store()`, with all its attempts. */
 class StoreOperation {
   readonly #storage: Storage;
   readonly #key: ObjectKey;
@@ -89,10 +87,7 @@ class StoreOperation {
   readonly #options: Omit<NewObject, 'key' | 'read'>;
   readonly #signal: AbortSignal;
   #state: UploadState = { name: 'not started' };
-  /**
-   * The likely size of the object, from which the driver chooses the part size. If an upload is restarted
-   * after it has sent more bytes than expected, this is raised to that number.
-   */
+  /** If an upload is restarted after it has sent more bytes than expected, this is raised to that number. */
   #expectedSize: number | undefined;
 
   constructor(storage: Storage, { key, read, ...options }: NewObject, signal: AbortSignal) {
@@ -256,10 +251,6 @@ class StoreOperation {
     }
   }
 
-  /**
-   * Reads a stream to its end, and returns its size and checksum. Without the argument `checksum`, this uses
-   * the type of checksum that the destination reports.
-   */
   async #digest(chunks: AsyncIterable<Uint8Array>, checksum?: Checksum): Promise<TransferDigest> {
     const digest = checksum ? new TransferDigest(checksum) : await startTransfer(this.#storage, this.#signal);
     for await (const _ of digest.measure(chunks));
@@ -294,7 +285,6 @@ class StoreOperation {
   }
 }
 
-/** Stores a small object, such as a manifest. */
 export async function storeBytes(
   storage: Storage,
   { bytes, ...object }: Omit<NewObject, 'read'> & { readonly bytes: Uint8Array },
@@ -318,23 +308,19 @@ export async function readBytes(
   return bytes.length > maxBytes ? undefined : bytes;
 }
 
-/** Returns an empty digest with the type of checksum that the destination reports, or else with a CRC-32. */
 export async function startTransfer(storage: Storage, signal: AbortSignal): Promise<TransferDigest> {
   return new TransferDigest((await storage.checksum(signal)) ?? defaultChecksum());
 }
 
-/** The size and the checksum of the data that was sent or read so far. */
 class TransferDigest {
   readonly checksum: Checksum;
   size = 0;
-  /** The ID that the destination has given this upload, if it assigns such IDs: see `StoredObject.tag`. */
   tag: string | undefined;
 
   constructor(checksum: Checksum) {
     this.checksum = checksum;
   }
 
-  /** Passes the chunks through, and adds each one to the size and the checksum. */
   async *measure(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
     for await (const chunk of chunks) {
       this.checksum.update(chunk);

@@ -10,7 +10,6 @@ import { isAbandoned, isLeftover, leftoverName, type Processes } from '../../sna
 import type { Driver, FileStats, PutOptions } from '../contract.ts';
 import { type ErrorRules, existsError, toStorageError } from '../errors.ts';
 
-/** A file or a subdirectory in a directory listing. */
 interface FileEntry {
   readonly name: string;
   readonly isDirectory: boolean;
@@ -57,11 +56,9 @@ export interface FileAccess {
   close?(): void;
 }
 
-/** How long a failed upload can take to remove its partial file. */
 const CLEANUP_TIMEOUT_MS = 10_000;
 const BATCH_SIZE = 32;
 
-/** Returns a driver that stores each object as a file below the directory `root`. */
 export function createDirectoryDriver(root: string, files: FileAccess, processes: Processes): Driver {
   const pathOf = (key: string) => join(root, key);
   /** A relative path is in the user's home directory, which a URL shows as `/~/`. */
@@ -102,7 +99,6 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
     }
   }
 
-  /** Writes a file, and checks that it has as many bytes as the source has yielded. */
   async function writeAndCheckSize(
     path: string,
     source: AsyncIterable<Buffer>,
@@ -115,7 +111,6 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
       throw new SnapshotError('storage_mismatch', `incomplete: ${writtenBytes} of ${sent.size} bytes`);
   }
 
-  /** Gives a complete upload its final name. */
   async function publish(partialPath: string, targetPath: string, options: PutOptions, signal: AbortSignal) {
     const { replaces = false, skipsExistenceCheck = false } = options;
     const requireFreeName = async () => {
@@ -205,8 +200,8 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
 }
 
 /**
- * Groups items into batches. The last batch can be empty. The batches are small, so that a slow listing shows
- * progress before its caller times out.
+ * The last batch can be empty. The batches are small, so that a slow listing shows progress before its caller
+ * times out.
  */
 export async function* batchesOf<Item>(
   items: Iterable<Item> | AsyncIterable<Item>,

@@ -25,9 +25,7 @@ import { restic } from './restic/restic.ts';
 import { s3 } from './s3/s3.ts';
 import { sftp } from './sftp/sftp.ts';
 
-/**
- * The list of all drivers. A driver only imports its library when a destination of its kind is first used.
- */
+/** A driver only imports its library when a destination of its kind is first used. */
 export const DRIVERS: readonly DriverDefinition[] = [local, s3, gcs, azure, sftp, ftps, restic];
 
 /** The drivers by the names that the `init` command accepts, such as `s3`. */
@@ -40,10 +38,7 @@ export function findDriver(kind: string | undefined): DriverDefinition | undefin
   return DRIVERS.find((driver) => driver.kind === kind);
 }
 
-/**
- * Returns the `Storage` of a destination, and says where its snapshots are. Nothing connects until the
- * storage is used. `settings` has the values of the driver's configuration keys.
- */
+/** Nothing connects until the storage is used. */
 export function openDestination(
   name: string,
   definition: DriverDefinition,

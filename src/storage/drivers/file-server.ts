@@ -26,7 +26,6 @@ export function parseHostPort(address: string, defaultPort: number) {
 
 /** The pool is small, because servers often limit the connections per user. */
 const MAX_CONNECTIONS = 4;
-/** Idle connections are closed after this time. */
 const CLOSE_IDLE_AFTER_MS = 30_000;
 /** This timeout includes the login, which some servers delay for seconds. */
 const CONNECT_TIMEOUT_MS = 30_000;
@@ -43,7 +42,6 @@ interface Connection {
 export class ConnectionPool<Session extends Connection> {
   readonly #connect: (signal: AbortSignal) => Promise<Session>;
   readonly #semaphore = new Semaphore(MAX_CONNECTIONS);
-  /** Maps each unused connection to the timer that will close it. */
   readonly #idleSessions = new Map<Session, NodeJS.Timeout>();
 
   /** `connect` opens a connection and logs in. Its signal aborts if the connection is no longer wanted. */
@@ -51,7 +49,6 @@ export class ConnectionPool<Session extends Connection> {
     this.#connect = connect;
   }
 
-  /** Runs an operation on a connection. Waits if all connections are busy. */
   async use<Result>(signal: AbortSignal, work: (session: Session) => Promise<Result>): Promise<Result> {
     const yieldResult = async function* (session: Session) {
       yield await work(session);
@@ -60,7 +57,7 @@ export class ConnectionPool<Session extends Connection> {
     return result as Result;
   }
 
-  /** Streams the results of an operation. Its connection stays busy until the stream ends. */
+  /** The connection stays busy until the stream ends. */
   async *stream<Part>(
     signal: AbortSignal,
     work: (session: Session) => AsyncIterable<Part>,

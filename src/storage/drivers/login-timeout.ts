@@ -2,7 +2,6 @@ import { NEVER_ABORTED, unlessAborted, withTimeout } from '../../base/async/time
 import { SnapshotError } from '../../errors.ts';
 import { type ErrorRules, toStorageError } from '../errors.ts';
 
-/** A function of a cloud SDK that resolves with credentials, such as a token. */
 type Login<Args extends readonly unknown[], Credentials> = (...args: Args) => Promise<Credentials>;
 
 /**

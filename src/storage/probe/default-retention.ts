@@ -1,7 +1,7 @@
 // In S3, the lock of an upload replaces the bucket's default retention, even if the upload's lock is weaker.
-// This file warns about that. It finds out the default from the *kept* probe, a test object with a fixed name
-// that `probe.ts` uploads without a lock. The bucket gives that probe its default retention, so no permission
-// to read the bucket's settings is needed.
+// This file warns about that. It finds out the default from the kept probe, which `probe.ts` uploads without
+// a lock. The bucket gives that probe its default retention, so no permission to read the bucket's settings
+// is needed.
 
 import { joinKey } from '../../base/object-key.ts';
 import { DAY_MS, formatTime } from '../../base/units.ts';
@@ -17,9 +17,6 @@ import { ANY_LOCK_END, type ProofContext } from './protected-probe.ts';
  */
 export const COMPLIANCE_ADVICE = 'set "s3_options.ObjectLockMode" to "COMPLIANCE"';
 
-/**
- * Returns a note if the configured lock is shorter than the bucket's default retention, or has a weaker mode.
- */
 export async function compareWithDefaultRetention(
   { storage, prefix, protection, signal }: ProofContext,
   { setting, value: mode, durationMs = 0, endsAt }: Safeguard,

@@ -1,4 +1,4 @@
-// A probe is a small object that tests a destination. This file names, uploads and removes probes.
+// Names, uploads and removes probes.
 //
 // Probes are directly below the prefix, where listings, the catalog and retention ignore their names. Several
 // processes can test a destination at the same time, so each process gives its probes random names, and does
@@ -38,7 +38,6 @@ const MAX_REMOVALS = 30;
  */
 const MAX_DENIALS = 3;
 
-/** Returns the name of a probe. Without a suffix, it returns a new, random name. */
 export function probeName(suffix = randomBytes(6).toString('hex')): string {
   return `${PROBE_NAME_PREFIX}${suffix}`;
 }
@@ -48,7 +47,6 @@ export function serviceTimeMs({ skewMs = 0 }: Storage): number {
   return Date.now() - skewMs;
 }
 
-/** Returns the message of an error without the location of the probe. */
 export function messageWithoutLocation({ path = '', fact, message }: SnapshotError): string {
   return isProbe(path) ? fact : message;
 }
@@ -173,7 +171,6 @@ export async function removeStaleProbes(
 
 type ProbeVersion = VersionedKey & Omit<ListedVersion, 'name'>;
 
-/** Visible probes are removed first, and delete markers last. */
 const REMOVAL_ORDER: readonly ListedVersion['state'][] = ['current', 'noncurrent', 'delete marker'];
 
 async function listProbeVersions(
@@ -203,8 +200,8 @@ async function listVisible({ storage, prefix }: ProbeTarget, signal: AbortSignal
 }
 
 /**
- * Whether an object is a probe. A probe's name has no dot, so it is never confused with a snapshot whose name
- * the operator has chosen, such as `latest.snap`.
+ * A probe's name has no dot, so it is never confused with a snapshot whose name the operator has chosen, such
+ * as `latest.snap`.
  */
 function isProbe(key: string): boolean {
   const name = baseName(key);

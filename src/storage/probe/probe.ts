@@ -23,10 +23,6 @@ import { readBytes, storeBytes } from '../store.ts';
 import { PROBE_BYTES, type ProbeTarget, probeName, removeProbe, uploadProbe } from './probe-files.ts';
 
 const DELETE_TIMEOUT_MS = 5_000;
-/**
- * The name of the *kept* probe. If a bucket refuses to delete this test object, every later `check` reuses
- * it, so that no new probes pile up.
- */
 export const KEPT_PROBE_NAME = probeName('kept');
 /**
  * The content with which the test tries to overwrite a probe. If a reused probe already has this content, it
@@ -36,9 +32,7 @@ export const KEPT_PROBE_NAME = probeName('kept');
 const OVERWRITTEN_BYTES = Buffer.from('Overwritten by vault-snapshotd. You can delete it.\n');
 
 interface ProbeOptions {
-  /** The name of the test object. */
   readonly name: string;
-  /** Whether to test that the destination refuses to overwrite the test object. */
   readonly triesOverwrite?: boolean;
 }
 
@@ -46,14 +40,10 @@ export interface ProbeResult {
   readonly location: string;
   /** The credentials cannot list, read or delete. The test object is then still there. */
   readonly isWriteOnly: boolean;
-  /** Why the destination has refused the listing. */
   readonly listError: SnapshotError | undefined;
   /** The error of the deletion, if the credentials lack the permission for it. */
   readonly deleteError: SnapshotError | undefined;
-  /**
-   * The credentials cannot read. That is usual if they were made for the Lucretius agent, which this program
-   * replaces.
-   */
+  /** The credentials cannot read. That is usual if they were made for the Lucretius agent. */
   readonly isUnreadable: boolean;
   /** The object cannot be deleted yet, for example because the destination is append-only. */
   readonly isLocked: boolean;
@@ -75,7 +65,6 @@ export interface ProbeResult {
   readonly overwrite: 'refused' | 'accepted' | 'not tested' | SnapshotError;
 }
 
-/** The outcome of one step of the test. It has either the step's `value`, or the `error` that has ended it. */
 type Step<Value> =
   | { readonly value: Value; readonly error?: undefined }
   | { readonly value?: undefined; readonly error: SnapshotError };
@@ -216,7 +205,6 @@ async function catchFailure<Value>(work: Promise<Value>, signal: AbortSignal): P
   }
 }
 
-/** Sums up what the credentials can do. */
 function summarizeAccess({ reading, listing, removal }: AccessSteps) {
   const isUnreadable = hasCode(reading.error, 'storage_denied');
   const isWriteOnly = isUnreadable && listing.error !== undefined && removal.error !== undefined;
@@ -231,7 +219,6 @@ function summarizeAccess({ reading, listing, removal }: AccessSteps) {
   };
 }
 
-/** Returns the modification time of the probe in a listing. Throws if the listing lacks the probe. */
 async function findInListing(
   { storage, prefix }: ProbeTarget,
   key: ObjectKey,

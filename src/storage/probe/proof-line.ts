@@ -17,14 +17,12 @@ export interface ProofLine {
   readonly error?: SnapshotError;
 }
 
-/** Returns the line for a setting that does not do what it promises. */
 export function disproved(setting: string, fact: string, advice?: string): ProofLine {
   const detail = `${setting}: ${fact}`;
   const error = new SnapshotError('storage_unprotected', detail, { advice });
   return { subject: setting, result: 'FAIL', detail, error };
 }
 
-/** Returns the line for a setting that could be neither proved nor disproved. */
 export function unproved(setting: string, reason: string): ProofLine {
   return { subject: setting, result: 'skipped', detail: `${setting}: not proved: ${reason}` };
 }

@@ -1,18 +1,11 @@
-// A *protected* probe is a test object that is stored like a snapshot, with the configured lock, key and
-// storage class, except that its lock is short. This file has what the tests of such a probe share.
-
 import type { ObjectKey } from '../../base/object-key.ts';
 import { type BucketProtection, LOCK_TOLERANCE_MS, type ObjectReport } from '../protection.ts';
 import type { ProbeResult } from './probe.ts';
 import { PROBE_LOCK_MS, type ProbeTarget } from './probe-files.ts';
 
-/** What every test of a bucket's safeguards needs. */
 export interface ProofContext extends ProbeTarget {
   readonly protection: BucketProtection;
-  /**
-   * The result of the earlier test with a *plain* probe, which asks for no lock and no storage class. It
-   * shows what these credentials can do.
-   */
+  /** The result of the earlier test with a plain probe. It shows what these credentials can do. */
   readonly access: ProbeResult;
   readonly signal: AbortSignal;
 }
@@ -21,7 +14,6 @@ export interface ProtectedProbe {
   readonly key: ObjectKey;
   readonly report: ObjectReport;
   readonly storedAt: Date;
-  /** Whether an earlier check has stored this probe. */
   readonly isReused: boolean;
 }
 

@@ -9,7 +9,6 @@ import { messageWithoutLocation, probeName, removeProbe, uploadProbe } from './p
 import { disproved, type ProofLine, unproved } from './proof-line.ts';
 import { ANY_LOCK_END, type ProofContext, type ProtectedProbe } from './protected-probe.ts';
 
-/** Returns a line for the output of `check` about each configured encryption setting and storage class. */
 export async function proveKeysAndClass(
   context: ProofContext,
   { key, report }: ProtectedProbe,

@@ -1,6 +1,5 @@
 // Tests whether a bucket enforces the lock and the hold of a probe, by trying to delete the probe and to
-// bypass its lock. A *lock* expires, and a *hold* stays until it is released. The results are lines in the
-// output of `check`.
+// bypass its lock. The results are lines in the output of `check`.
 //
 // The hard part is that a refused deletion does not say why it was refused. A refusal only proves the lock if
 // the probe has no hold, and only proves the hold if the probe has no lock.
@@ -42,7 +41,6 @@ interface Deletions {
 }
 
 export interface AttackResult {
-  /** One line for each lock and hold. */
   readonly proofs: readonly ProofLine[];
   readonly notes: readonly ProofLine[];
 }
@@ -115,7 +113,6 @@ export async function attackReused(
   };
 }
 
-/** Returns a note if the configured lock replaces a stronger default retention of the bucket. */
 export async function findWeakenedDefault(
   context: ProofContext,
   probe: ProtectedProbe,
@@ -127,7 +124,6 @@ export async function findWeakenedDefault(
   return await compareWithDefaultRetention(context, lock);
 }
 
-/** Whether the result of `tryToBypass()` shows that the lock was bypassed. */
 function wasBypassed(bypass: ProofLine | undefined): boolean {
   return bypass !== undefined && bypass.result !== 'skipped';
 }
@@ -241,9 +237,6 @@ function judgeUnreleased(context: ProofContext, probe: ProtectedProbe, deletion:
   });
 }
 
-/**
- * Returns a line of `check` for each configured lock and hold, judged by the attempts to delete the probe.
- */
 function judgeAll(
   { access }: ProofContext,
   { report }: ProtectedProbe,

@@ -1,6 +1,5 @@
-// Tests the *safeguards* of a bucket for `check`: the configured locks, holds, encryption keys and storage
-// class. It uses a *protected* probe, which is a test object that is stored like a snapshot, except that its
-// lock is short.
+// Tests the safeguards of a bucket for `check`: the configured locks, holds, encryption keys and storage
+// class. It uses a *protected* probe, which is stored like a snapshot, except that its lock is short.
 //
 // Behavior is the best proof, so this tries what an attacker would: delete the probe's version, bypass its
 // lock, and read it without the key. It also uploads a probe with a key that does not exist, which exposes a
@@ -79,7 +78,6 @@ export async function proveSafeguards(
   return [failure, ...proofs.filter(({ subject }) => subject !== expired.setting)];
 }
 
-/** Tests the safeguards with the probe of an earlier check if possible, and otherwise with a new probe. */
 async function proveWithProbe(
   context: ProofContext,
   earlierProbes: readonly ObjectKey[],
@@ -99,9 +97,6 @@ async function proveWithProbe(
   return await collectProofs(context, probe, await attackAndRemove(context, probe), keyAndClassProofs);
 }
 
-/**
- * Returns the lines in the order that `check` prints them: locks and holds, keys and the class, then notes.
- */
 async function collectProofs(
   context: ProofContext,
   probe: ProtectedProbe,

@@ -1,6 +1,5 @@
 // The alias is an extra copy of the latest snapshot under a fixed name, for scripts that restore without this
-// program. It has no manifest and is not in the catalog, which lists the snapshots that a destination must
-// have. So listings, retention and recoveries ignore it.
+// program. It has no manifest and is not in the catalog. So listings, retention and recoveries ignore it.
 
 import { ONE_ATTEMPT, type RetryOptions } from '../../base/async/retry.ts';
 import { joinKey, type ObjectKey } from '../../base/object-key.ts';
@@ -25,7 +24,6 @@ export interface AliasUpdate {
   onCopyFailed(error: SnapshotError): void;
 }
 
-/** Returns the key of the alias for a snapshot with this name. */
 export function aliasKey({ prefix }: AliasFolder, alias: string, snapshotName: string): ObjectKey {
   return joinKey(prefix, storedName(alias, snapshotName.endsWith('.age')));
 }

@@ -9,7 +9,6 @@ import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import type { SnapshotFolder } from './folder.ts';
 import { openForCopy, SourceError, storeSnapshot } from './store-snapshot.ts';
 
-/** A snapshot that one destination lacks, and that other destinations have. */
 export interface MissingCopy<Source extends SnapshotFolder = SnapshotFolder> {
   readonly snapshot: StoredSnapshot;
   /** The destinations that have the snapshot, in the order in which to try them. */

@@ -59,7 +59,6 @@ export interface CachedSnapshot extends SnapshotFindings {
   readonly claimedClusterId?: string | undefined;
 }
 
-/** Returns the key under which a new snapshot with this name is stored. */
 export function newSnapshotKey({ prefix, staticName }: SnapshotFolder, name: string): ObjectKey {
   return joinKey(prefix, staticName ? storedName(`${staticName}.snap`, name.endsWith('.age')) : name);
 }

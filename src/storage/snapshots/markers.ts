@@ -7,12 +7,9 @@ import { Count, type Parsed, Timestamp } from '../../base/schema.ts';
 import { isErrorCode, SnapshotError } from '../../errors.ts';
 import { DisplayText, Id, orNull, Sha256, truncatedList } from '../../snapshot/record-fields.ts';
 
-/** The result of a verification or a drill. */
 export const TestResultSchema = v.object({
-  /** The name of the snapshot that was tested. */
   name: DisplayText,
   at: Timestamp,
-  /** The host that ran the verification or the drill. */
   by: DisplayText,
   /**
    * The error, or null after a success. The field is required. Otherwise, a drill record, which has `name`,
@@ -49,7 +46,6 @@ const MAX_CHECKS = 10;
 /** The evidence that a restore was tested. A record is never changed after it was stored. */
 export const DrillRecordSchema = v.object({
   at: Timestamp,
-  /** The host that ran the drill. */
   by: DisplayText,
   /** Whether the drill ran on a node of the cluster. Auditors want restores to be tested elsewhere. */
   on_node: v.boolean(),

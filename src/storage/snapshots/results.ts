@@ -34,10 +34,7 @@ export async function markSnapshot(
   if (cache.get(name)?.damage !== undefined) await storage.hide(key, signal);
 }
 
-/**
- * The record of a restore drill at a destination. Each record contains the hash of the previous record, and
- * never changes.
- */
+/** Each record contains the hash of the previous record, and never changes. */
 export interface StoredDrill {
   readonly file: string;
   readonly record: DrillRecord;

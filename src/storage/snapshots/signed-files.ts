@@ -1,6 +1,6 @@
 // Reads and stores the small JSON files below `manifests/`: manifests, damage markers, drill records and
-// catalogs. A *catalog* lists the snapshots that a destination must have: see `catalog/catalog.ts`. If a
-// signing key is configured, each file is signed, and a file without a trusted signature is rejected.
+// catalogs. If a signing key is configured, each file is signed, and a file without a trusted signature is
+// rejected.
 
 import { ONE_ATTEMPT } from '../../base/async/retry.ts';
 import type { Fields } from '../../base/fields.ts';
@@ -14,7 +14,6 @@ import type { RecordType, Signatures } from '../../snapshot/signature.ts';
 import type { Storage } from '../storage.ts';
 import { type NewObject, readBytes, storeBytes } from '../store.ts';
 
-/** Where a cluster's files are at a destination, and how they are signed. */
 export interface SignedFolder {
   readonly storage: Storage;
   readonly prefix: KeyPrefix;
@@ -28,7 +27,6 @@ export interface SignedFolder {
  */
 export const UNUSABLE_FILE_CODES = ['not_found', 'unsigned', 'storage_mismatch', 'object_cold'] as const;
 
-/** Returns the key of a file below `manifests/`, such as a drill record or a catalog. */
 export function recordKey({ prefix }: SignedFolder, file: string): ObjectKey {
   return joinKey(manifestFolder(prefix), file);
 }

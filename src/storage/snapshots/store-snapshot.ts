@@ -1,5 +1,3 @@
-// Stores a snapshot with its manifest. Also opens a stored snapshot to copy it, and signs a stored manifest.
-
 import { isDeepStrictEqual } from 'node:util';
 import { StreamHash } from '../../base/async/chunks.ts';
 import type { RetryOptions } from '../../base/async/retry.ts';

@@ -47,7 +47,6 @@ export const azure: DriverDefinition<typeof AZURE_KEYS> = {
 
 const BLOCK_CHECKSUM = { start: createMd5, encoding: 'hex' } as const;
 
-/** The MD5 at the start of a block's name has this many hexadecimal digits. */
 const MD5_HEX_LENGTH = 32;
 
 async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Driver> {
@@ -58,7 +57,6 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
   // The type is only `object`, because the SDK's types are too strict. At runtime, the SDK also accepts a
   // string for a date and a number for a tag.
   const blobOptions: object = commitOptions;
-  /** Returns the legal hold and the lock for a new blob. Leaves out a lock whose date has passed. */
   const currentLocks = (): object => ({
     legalHold,
     ...(immutabilityPolicy &&
@@ -89,8 +87,8 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
   };
 
   /**
-   * Returns the client for the container. Reads the secret each time, and creates a new client if the secret
-   * has changed. Uploads in progress keep their client.
+   * Reads the secret each time, and creates a new client if the secret has changed. Uploads in progress keep
+   * their client.
    */
   const getContainer = async () => {
     const secret = (await settings.account_key?.read())?.reveal() ?? '';
@@ -98,7 +96,6 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
     return cached.client;
   };
 
-  /** Returns the options that every request needs to read or write an encrypted blob. */
   const encryptionOptions = async () => {
     if (!customerKey) return encryptionScope ? { encryptionScope } : {};
     const encryptionKey = (await customerKey.read()).reveal();
@@ -171,8 +168,7 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
         // Only snapshots and manifests are locked. Other objects, such as the catalog, are deleted or
         // replaced in every run.
         ...(role !== 'other' && currentLocks()),
-        // This must come after the locks. For a probe, the test object of `check`, it replaces the configured
-        // lock with a short lock.
+        // This must come after the locks. For a probe, it replaces the configured lock with a short lock.
         ...commonOptions,
         abortSignal: signal,
         ...(!replaces && { conditions: { ifNoneMatch: '*' } }),

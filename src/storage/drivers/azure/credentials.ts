@@ -78,9 +78,6 @@ function parseConnectionString(secret: string, sdk: AzureSdk) {
   }
 }
 
-/**
- * Returns a credential for the workload identity of the pod, or else for the managed identity of the host.
- */
 export async function createIdentityCredential(
   clientId: string | undefined,
   deps: DriverDeps,

@@ -1,6 +1,5 @@
-// Checks that Azure applies the configured *safeguards*: immutability policies, legal holds, encryption keys
-// and access tiers. A service can accept such a setting and ignore it, so this file compares what the
-// settings promise with what the service reports about a blob.
+// Checks that Azure applies the configured immutability policies, legal holds, encryption keys and access
+// tiers.
 
 import type { Readable } from 'node:stream';
 import type { BlobGetPropertiesResponse, ContainerClient } from '@azure/storage-blob';
@@ -21,7 +20,6 @@ import {
   type VersionedKey,
 } from '../../protection.ts';
 
-/** The options of the destination that configure a safeguard. */
 interface AzureSafeguardOptions {
   readonly tier?: string | undefined;
   readonly encryptionScope?: string | undefined;
@@ -29,7 +27,6 @@ interface AzureSafeguardOptions {
   readonly legalHold?: boolean | undefined;
 }
 
-/** The parts of the driver that are needed to send requests. */
 interface AzureAccess {
   readonly hasCustomerKey: boolean;
   getContainer(): Promise<ContainerClient>;
@@ -98,10 +95,6 @@ export function createAzureProtection(options: AzureSafeguardOptions, access: Az
   };
 }
 
-/**
- * Returns the upload options that differ for a probe, the test object of `check`. A probe either names an
- * encryption scope that does not exist, or has a short lock or none.
- */
 export function azureProbeOptions(
   probe: ProbeVariant | undefined,
   { immutabilityPolicy: policy }: AzureSafeguardOptions,

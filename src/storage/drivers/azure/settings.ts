@@ -1,5 +1,3 @@
-// The configuration keys of an Azure destination, and the endpoint and API version that follow from them.
-
 import * as v from 'valibot';
 import { DateString } from '../../../base/schema.ts';
 import {
@@ -99,7 +97,6 @@ export const AZURE_KEYS = {
 
 export type AzureSettings = Values<typeof AZURE_KEYS>;
 
-/** Yields a conflict for each setting that cannot work, or has no effect, because of another setting. */
 export function* findAzureConflicts(settings: AzureSettings): Generator<KeyConflict> {
   const { account_key, api_version = DEFAULT_API_VERSION, customer_provided_key, options = {} } = settings;
   if (api_version < MIN_API_VERSION)

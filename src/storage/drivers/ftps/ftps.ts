@@ -55,7 +55,6 @@ export const ftps: DriverDefinition<typeof keys> = {
   },
 };
 
-/** Returns the file operations on a server. `origin` is the server's URL, for messages. */
 function createFtpsAccess(connections: ConnectionPool<FtpsSession>, origin: string): FileAccess {
   const files: FileAccess = {
     errors: FTPS_ERRORS,
@@ -135,7 +134,6 @@ async function restrictAccess(session: FtpsSession, path: string, mode: '600' | 
   await session.sendOptional(`SITE CHMOD ${mode} ${session.resolve(path)}`);
 }
 
-/** Returns the size and time of a file, or undefined if it does not exist. */
 async function statFile(session: FtpsSession, path: string): Promise<FileStats | undefined> {
   try {
     return { size: await session.size(path), modifiedAt: toWholeSeconds(await session.modifiedAt(path)) };
@@ -148,7 +146,6 @@ async function statFile(session: FtpsSession, path: string): Promise<FileStats |
 /** The code 550 does not show that a permission is missing, but most servers say so in their message. */
 const DENIED_MESSAGE = /(permission|access( is)?) denied|not enough privileges/i;
 
-/** Whether the server has responded with "no such file, or permission denied". */
 function isMissingOrDenied(error: unknown): boolean {
   return fieldOf(error, 'code') === 550;
 }
@@ -195,7 +192,6 @@ async function tryToEnter(session: FtpsSession, path: string): Promise<boolean> 
   }
 }
 
-/** Deletes a file. Succeeds if it does not exist. */
 async function removeFile(session: FtpsSession, path: string): Promise<void> {
   try {
     await session.delete(path);

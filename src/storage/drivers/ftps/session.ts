@@ -30,10 +30,6 @@ interface SessionOptions {
   readonly idleMs: number;
 }
 
-/**
- * The command that lists a directory if the server lacks MLSD. `-a` adds hidden files, but it is not part of
- * the standard.
- */
 export type ListCommand = 'LIST -a' | 'LIST';
 
 interface Transfer {
@@ -218,7 +214,6 @@ export class FtpsSession {
     }
   }
 
-  /** Turns on encrypted binary transfers, and finds out the server's features and the home directory. */
   async #configure(): Promise<void> {
     const client = this.#client;
     await client.sendIgnoringError('PBSZ 0');
@@ -235,7 +230,6 @@ export class FtpsSession {
     this.#home = resolvePath('/', (await client.pwd()).replaceAll('""', '"'));
   }
 
-  /** Sends a command, and yields what the server sends over the data connection. */
   async *#receive(command: string): AsyncGenerator<Buffer, void, undefined> {
     const { socket, completion } = await this.#startTransfer(command);
     let response: FTPResponse | undefined;

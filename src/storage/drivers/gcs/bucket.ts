@@ -1,6 +1,3 @@
-// Sends the requests to a bucket in Google Cloud Storage. Google calls each version of an object a
-// *generation*.
-
 import type { Agent } from 'node:http';
 import { fieldOf } from '../../../base/fields.ts';
 import { parse } from '../../../base/schema.ts';
@@ -13,7 +10,6 @@ import type { GcsRequest } from './protection.ts';
 import { findOriginal, GcsPageSchema, type Generation } from './responses.ts';
 import type { GcsSettings } from './settings.ts';
 
-/** The fields of an object that the driver asks for. */
 export const OBJECT_FIELDS = 'name,size,timeCreated,md5Hash,generation';
 const MAX_PAGE_SIZE = 1_000;
 
@@ -64,7 +60,7 @@ export class GcsBucket {
     return new GcsBucket({ Storage, google, endpoint, agent, getAuthHeaders }, settings, deps);
   }
 
-  /** Creates an HTTP agent for one upload. The caller must destroy it. */
+  /** The caller must destroy this agent. */
   createUploadAgent(): Promise<Agent> {
     return createSdkAgent(new URL(this.#connection.endpoint), this.#deps);
   }
@@ -110,7 +106,6 @@ export class GcsBucket {
     return storage.bucket(this.#settings.bucket);
   }
 
-  /** Sends a request to the JSON API, and returns the body of the response. */
   async send({ key, params, ...request }: GcsRequest, signal: AbortSignal): Promise<unknown> {
     const url = `${this.#connection.endpoint}/storage/v1/${this.#pathOf(key)}`;
     const { authClient } = this.sdkClient(signal).storage.storageTransport;
@@ -139,7 +134,6 @@ export class GcsBucket {
     } while (rewriteToken);
   }
 
-  /** Yields the objects directly below a prefix. With `versions`, yields each generation of each object. */
   async *listObjects(prefix: string, signal: AbortSignal, { versions = false } = {}) {
     let query: object | null = {
       prefix,
@@ -181,7 +175,6 @@ export class GcsBucket {
     this.#connection.agent.destroy();
   }
 
-  /** Returns the API path of an object. Without a key, returns the path for listing the objects. */
   #pathOf(key: string | undefined): string {
     const objectsPath = `b/${encodeURIComponent(this.#settings.bucket)}/o`;
     return key === undefined ? objectsPath : `${objectsPath}/${encodeURIComponent(key)}`;

@@ -1,5 +1,3 @@
-// Gets the access tokens for Google Cloud Storage, with a key file or with the identity of the host or pod.
-
 import { globalAgent } from 'node:http';
 import type { AuthClient } from 'google-auth-library';
 import * as v from 'valibot';
@@ -19,10 +17,7 @@ const SCOPES = ['https://www.googleapis.com/auth/devstorage.read_write'];
 
 type Google = typeof import('google-auth-library');
 
-/**
- * Returns a function that resolves with the auth headers for a request. An emulator, which has an `http:`
- * endpoint, gets no auth headers. The library caches the tokens.
- */
+/** An emulator, which has an `http:` endpoint, gets no auth headers. The library caches the tokens. */
 export async function createAuthHeaderSource(
   { endpoint, credentials_file }: GcsSettings,
   deps: DriverDeps,
@@ -96,7 +91,6 @@ function clientFromKeyFile(text: string, options: object, google: Google): AuthC
   });
 }
 
-/** Returns undefined if the JSON is neither a service account key nor a federation configuration. */
 function createClient(
   json: unknown,
   options: object,

@@ -1,6 +1,5 @@
 // The driver for Google Cloud Storage. It is called `google_storage` in the configuration and `gcp` in the
-// log. Both names come from the Lucretius agent, which this daemon replaces. Google calls each version of an
-// object a *generation*.
+// log. Both names come from the Lucretius agent. Google calls each version of an object a *generation*.
 //
 // - `settings.ts` has the configuration keys.
 // - `bucket.ts` sends the requests, with the access tokens from `credentials.ts`.

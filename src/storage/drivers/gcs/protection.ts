@@ -1,6 +1,4 @@
-// Checks that Google Cloud Storage applies the configured *safeguards*: locks, holds, encryption keys and
-// storage classes. A service can accept such a setting and ignore it, so this file compares what the settings
-// promise with what the service reports about an object.
+// Checks that Google Cloud Storage applies the configured locks, holds, encryption keys and storage classes.
 
 import * as v from 'valibot';
 import { DateString, type Parsed, parse } from '../../../base/schema.ts';
@@ -19,7 +17,6 @@ import {
   type VersionedKey,
 } from '../../protection.ts';
 
-/** The options of the destination that configure a safeguard. */
 interface GcsSafeguardOptions {
   readonly storageClass?: string | undefined;
   readonly kmsKeyName?: string | undefined;
@@ -36,10 +33,9 @@ export interface GcsRequest {
   readonly data?: object;
 }
 
-/** Sends a request to the JSON API, and resolves with the body of the response. */
 type Send = (request: GcsRequest, signal: AbortSignal) => Promise<unknown>;
 
-/** A generation identifies a version of an object. It is a large number, so it is kept as a string. */
+/** A generation is a large number, so it is kept as a string. */
 export const GenerationSchema = v.optional(v.pipe(v.union([v.string(), v.number()]), v.transform(String)));
 
 const MetadataSchema = v.object({
@@ -121,10 +117,6 @@ export function createGcsProtection(options: GcsSafeguardOptions, send: Send): B
   };
 }
 
-/**
- * Returns the upload options that differ for a probe, the test object of `check`. A probe either names a key
- * that does not exist, or has a short lock or none.
- */
 export function gcsProbeOptions(
   probe: ProbeVariant | undefined,
   { retention, kmsKeyName }: GcsSafeguardOptions,

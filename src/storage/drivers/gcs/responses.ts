@@ -1,5 +1,3 @@
-// Parses the responses and errors of Google Cloud Storage. A *generation* is one version of an object.
-
 import * as v from 'valibot';
 import { fieldOf } from '../../../base/fields.ts';
 import { Count, DateString, JsonObject, type Parsed, parseJson, tryParse } from '../../../base/schema.ts';
@@ -55,7 +53,6 @@ export function toFileStats({ size, timeCreated }: Parsed<typeof GcsObjectSchema
   return { size, modifiedAt: new Date(timeCreated) };
 }
 
-/** Returns the oldest version of an object, and when the object was replaced or deleted. */
 export function findOriginal(
   generations: readonly Generation[],
 ): Generation & { readonly history: ObjectHistory } {

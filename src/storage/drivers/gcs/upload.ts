@@ -19,12 +19,10 @@ type GcsOptions = NonNullable<GcsSettings['options']>;
 interface GcsUpload extends PutOptions {
   readonly key: string;
   readonly source: AsyncIterable<Buffer>;
-  /** The `options` in the destination's settings. */
   readonly options: GcsOptions;
   now(): Date;
 }
 
-/** Uploads an object, and returns its generation, which identifies this upload, as the tag. */
 export async function uploadToGcs(bucket: GcsBucket, upload: GcsUpload, signal: AbortSignal) {
   const { key, source, checksum, replaces } = upload;
 
@@ -66,8 +64,8 @@ export async function uploadToGcs(bucket: GcsBucket, upload: GcsUpload, signal: 
 }
 
 /**
- * Returns the metadata that every object gets. The return type is only `object`, so that the SDK's stricter
- * types accept it. Google validates the values itself.
+ * The return type is only `object`, so that the SDK's stricter types accept it. Google validates the values
+ * itself.
  */
 export function commonMetadataOf(options: GcsOptions): object {
   const { userProject, kmsKeyName, storageClass, eventBasedHold, retention, temporaryHold, ...metadata } =
@@ -75,7 +73,6 @@ export function commonMetadataOf(options: GcsOptions): object {
   return { contentType: 'application/octet-stream', ...metadata };
 }
 
-/** Returns the KMS key and the metadata of a new object, which depend on its role. */
 function propertiesOf({ role, probe, options, now }: GcsUpload) {
   const { eventBasedHold, temporaryHold, retention, storageClass } = options;
   const metadata = commonMetadataOf(options);
@@ -88,8 +85,8 @@ function propertiesOf({ role, probe, options, now }: GcsUpload) {
     if (retention && !hasLockEnded(retention.retainUntilTime, now())) Object.assign(metadata, { retention });
   }
 
-  // A probe, the test object of `check`, is uploaded with a key that does not exist, or with a short lock or
-  // no lock. That overrides the settings.
+  // A probe is uploaded with a key that does not exist, or with a short lock or no lock. That overrides the
+  // settings.
   const { kmsKeyName = options.kmsKeyName, ...probeLock } = gcsProbeOptions(probe, options);
   Object.assign(metadata, probeLock);
 

@@ -21,7 +21,6 @@ import type { Environment } from '../../../base/secret.ts';
 import { withoutInheritedFiles } from '../../../base/users/switch-user.ts';
 import { SnapshotError, throwIfAborted } from '../../../errors.ts';
 
-/** Everything that is needed to run restic or rustic on one repository. */
 export interface ResticProgram {
   readonly binary: string;
   /** These arguments come before the command. */
@@ -33,7 +32,6 @@ export interface ResticProgram {
   readonly env: Environment;
   /** These strings are masked in error messages. */
   readonly secrets: readonly string[];
-  /** The user who runs the program. The default is the user of this process. */
   readonly user?: { readonly uid: number; readonly gid: number } | undefined;
   /** How the program reports errors. The default is the format of restic. */
   readonly errors?: ErrorFormat;
@@ -43,7 +41,6 @@ export interface ResticProgram {
   readonly idleTimeoutMs?: number | undefined;
 }
 
-/** How a program reports its errors. */
 export interface ErrorFormat {
   /** Matches the output of a command that has failed, although its exit code is 0. */
   readonly hiddenFailure: RegExp;
@@ -62,18 +59,15 @@ export interface ErrorFormat {
  */
 export interface Dialect {
   readonly name: 'restic' | 'rustic';
-  /** The command that lists all snapshots as JSON. */
   readonly listArgs: readonly string[];
   /** A command that shows whether the repository can be opened. It needs no write permission. */
   readonly openArgs: readonly string[];
-  /** Returns the command that stores stdin as a file with this name. */
   backupArgs(fileName: string): readonly string[];
   /**
    * The flag that adds a *note* to a backup: a string that the listing shows. The flag takes either the
    * string itself, or a file that contains it.
    */
   readonly note: { readonly flag: string } | { readonly fileFlag: string };
-  /** Returns the command that prints a file of a snapshot. */
   dumpArgs(id: string, fileName: string): readonly string[];
   /** How long `prune` can run without any output, if that differs from other commands. */
   readonly pruneIdleTimeoutMs?: number;
@@ -93,7 +87,6 @@ interface RepositoryAccess {
   readonly options: readonly string[];
 }
 
-/** The path at which the program finds `ResticProgram.extraFile`. */
 export const EXTRA_FILE = '/proc/self/fd/4';
 
 /**
@@ -180,10 +173,8 @@ export const RESTIC: Dialect = {
  */
 const KILL_WITH_PARENT = '(read -r _ <&3 || kill -9 $$) >/dev/null 2>&1 & exec "$0" "$@" 3<&-';
 const SHELL = '/bin/sh';
-/** The shell's exit code if the program does not exist. */
 const EXIT_NOT_FOUND = 127;
 
-/** The exit code of a process, or the signal that has ended it. */
 type ExitStatus = number | NodeJS.Signals;
 
 /**
@@ -222,7 +213,6 @@ export async function* readRestic(
   }
 }
 
-/** Runs a command and resolves with its whole output. */
 export async function runRestic(...call: Parameters<typeof readRestic>): Promise<string> {
   return await text(readRestic(...call));
 }
@@ -271,14 +261,12 @@ function startProgram(program: ResticProgram, args: readonly string[], stdin: nu
   return { child, exited };
 }
 
-/** Interrupts the program if it is still running, and kills it if it does not exit in time. */
 function stopProgram(child: ChildProcess, exited: Promise<ExitStatus>): void {
   if (child.exitCode !== null || child.signalCode !== null || child.killed) return;
   child.kill('SIGINT');
   waitForExit(exited, INTERRUPT_TIMEOUT_MS).catch(() => child.kill('SIGKILL'));
 }
 
-/** Rejects if the program has not exited within the timeout. */
 async function waitForExit(exited: Promise<ExitStatus>, timeoutMs: number): Promise<void> {
   const timeoutError = () => timedOut('the program has not exited');
   await withTimeout(NEVER_ABORTED, timeoutMs, timeoutError, (signal) => unlessAborted(exited, signal));
@@ -290,10 +278,6 @@ function truncateMiddle(stderr: string): string {
   return stderr.slice(0, MAX_STDERR_LENGTH / 2) + stderr.slice(-MAX_STDERR_LENGTH / 2);
 }
 
-/**
- * Returns the error of a failed command, without secrets, and with a `code` that `errors.ts`
- * translates.
- */
 function toProgramError(
   stderr: string,
   exitStatus: ExitStatus,

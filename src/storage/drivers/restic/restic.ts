@@ -42,7 +42,6 @@ export const restic: DriverDefinition<typeof RESTIC_KEYS> = {
   open: openRestic,
 };
 
-/** How long a failed upload can take to remove its restic snapshot. */
 const CLEANUP_TIMEOUT_MS = 10_000;
 /**
  * A note with this prefix has the content of its object. Snapshot data is never stored like that, because
@@ -65,7 +64,6 @@ async function openRestic(settings: ResticSettings, deps: DriverDeps): Promise<D
   const snapshotList = new ResticSnapshotList(dialect, () => prepareProgram(settings, deps));
   let nextPruneAtMs = 0;
 
-  /** Runs a command that changes the repository. */
   async function runChange(
     args: readonly string[],
     signal: AbortSignal,
@@ -85,10 +83,6 @@ async function openRestic(settings: ResticSettings, deps: DriverDeps): Promise<D
     }
   }
 
-  /**
-   * Stores the file that the descriptor `stdin` refers to as a restic snapshot, with the tags of its object.
-   * The note is a string that restic's listing shows with the snapshot.
-   */
   async function backUp(
     { key, size, uploadId, note }: Backup,
     stdin: number | undefined,
@@ -143,7 +137,6 @@ async function openRestic(settings: ResticSettings, deps: DriverDeps): Promise<D
     await withTimeout(NEVER_ABORTED, CLEANUP_TIMEOUT_MS, timeoutError, undo).catch(() => undefined);
   }
 
-  /** Yields the file in a restic snapshot. */
   async function* dump(id: string, key: ObjectKey, signal: AbortSignal): AsyncIterable<Uint8Array> {
     // Read without restic's local cache, because cached data would hide damage in the repository.
     const program = await prepareProgram(settings, deps, { useCache: false });
@@ -262,7 +255,6 @@ async function openRestic(settings: ResticSettings, deps: DriverDeps): Promise<D
   };
 }
 
-/** What a new restic snapshot records about its object. */
 interface Backup {
   readonly key: ObjectKey;
   readonly size: number;

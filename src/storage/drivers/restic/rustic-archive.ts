@@ -23,10 +23,7 @@ const TreeSchema = v.object({
  */
 const INDEX_LINE = /^Data \S*?([0-9a-f]{64})\S* \S*?([0-9a-f]{64})/;
 
-/**
- * Returns the error for an archived snapshot, which names the files to restore. This neither reads those
- * files nor requests their restore.
- */
+/** This names the files to restore, but neither reads them nor requests their restore. */
 export async function explainArchived(
   program: ResticProgram,
   repository: string,

@@ -1,5 +1,3 @@
-// The configuration keys of a restic destination, and the command line and environment that follow from them.
-
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Environment } from '../../../base/secret.ts';
@@ -79,10 +77,7 @@ export function dialectOf({ binary, hot_repository, environment }: ResticSetting
   return dialect;
 }
 
-/**
- * Returns everything that is needed to run the program once. Reads the secrets each time, so that rotated
- * secrets are used immediately.
- */
+/** Reads the secrets each time, so that rotated secrets are used immediately. */
 export async function prepareProgram(
   settings: ResticSettings,
   deps: DriverDeps,
@@ -137,13 +132,11 @@ export async function prepareProgram(
   };
 }
 
-/** Returns the user besides root who controls the path of a local repository, if there is one. */
 async function findRepositoryOwner(repository: string | undefined): Promise<User | undefined> {
   const directory = repository && localDirectoryOf(repository);
   return directory ? await findNonRootOwner(directory) : undefined;
 }
 
-/** Returns the file that would be started for this program, or undefined if it is not in PATH. */
 function findInPath(program: string, { PATH = '' }: Environment): string | undefined {
   if (program.includes('/')) return program;
   const paths = PATH.split(':').map((directory) => join(directory, program));
@@ -156,7 +149,6 @@ function isExecutableFile(path: string): boolean {
   return stats?.isFile() === true && (stats.mode & 0o111) !== 0;
 }
 
-/** Returns the directory of a local repository, or undefined for any other repository. */
 export function localDirectoryOf(repository: string): string | undefined {
   return /^(?:local:)?(\/.*)$/.exec(repository)?.[1];
 }

@@ -30,10 +30,6 @@ export interface ResticSnapshot {
   readonly name: string | undefined;
   readonly size: number;
   readonly modifiedAt: Date;
-  /**
-   * A string that the upload has attached to the restic snapshot. It is either a random ID of the upload, or
-   * a copy of a small object's content.
-   */
   readonly note: string;
   /** The random ID of the upload. It is undefined if an older version of the daemon has stored the object. */
   readonly uploadId: string | undefined;
@@ -47,7 +43,6 @@ interface Listing {
   readonly snapshots: readonly ResticSnapshot[];
 }
 
-/** Returns the tags that mark a restic snapshot as the object with this key and size, from this upload. */
 export function tagsFor(key: ObjectKey, size: number, uploadId: string): readonly string[] {
   return [
     OWNER_TAG,
@@ -57,7 +52,7 @@ export function tagsFor(key: ObjectKey, size: number, uploadId: string): readonl
   ];
 }
 
-/** The snapshots of a repository. Runs one listing at a time, and briefly caches its result. */
+/** Runs one listing at a time, and briefly caches its result. */
 export class ResticSnapshotList {
   readonly #dialect: Dialect;
   readonly #prepareProgram: () => Promise<ResticProgram>;
@@ -148,7 +143,6 @@ const SnapshotListSchema = v.array(
   }),
 );
 
-/** Parses the output of `snapshots --json`, and sorts the latest snapshot first. */
 function parseSnapshots(output: string): readonly ResticSnapshot[] {
   const invalidListError = (reason: string) =>
     new SnapshotError('storage_failed', `invalid list of snapshots: ${reason}`);

@@ -1,5 +1,4 @@
-// Connects to an S3 service: finds its endpoint, region and credentials, and sends the requests. A request
-// has one of two *styles*: it names the bucket either in the host or in the path.
+// Connects to an S3 service: finds its endpoint, region and credentials, and sends the requests.
 
 import { isIP } from 'node:net';
 import type { S3Client, S3ClientConfig } from '@aws-sdk/client-s3';
@@ -27,7 +26,6 @@ export interface ObjectAddress {
 /** The number of clients is limited, because a malicious server could name a new region in each response. */
 const MAX_REGIONS = 8;
 
-/** Sends requests to a bucket. If the service names another region, repeats the request for that region. */
 export class BucketClient {
   readonly sdk: Sdk;
   /** The URL in `s3_endpoint`. It is undefined for AWS itself. */
@@ -105,10 +103,6 @@ export class BucketClient {
     return this.#style === 'path';
   }
 
-  /**
-   * Sends a request with the right client. If it is not known yet whether the bucket's name belongs in the
-   * host or in the path, this detects that first.
-   */
   async send<Output>(request: S3Request<Output>): Promise<Output> {
     if (this.#style || !this.endpoint) return await this.#sendInStyle(this.#style ?? 'host', request);
     const style = await this.#detectStyle(this.endpoint);
@@ -188,7 +182,6 @@ export class BucketClient {
       this.#deps.onAdapted?.(`the bucket is not available at ${host}, using path-style URLs instead`);
   }
 
-  /** Sends a request. If the error names another region, retries the request there. */
   async #sendInStyle<Output>(style: AddressingStyle, request: S3Request<Output>): Promise<Output> {
     const region = this.#region;
     try {
@@ -248,10 +241,6 @@ function parseEndpoint(endpoint: string): URL {
   return new URL(endpoint.includes('://') ? endpoint : `https://${endpoint}`);
 }
 
-/**
- * Returns whether the bucket's name goes into the host or the path, if the settings decide that. Returns
- * undefined if the style must be detected.
- */
 function configuredStyle(settings: S3Settings, endpoint: URL | undefined): AddressingStyle | undefined {
   if (settings.s3_force_path_style !== undefined) return settings.s3_force_path_style ? 'path' : 'host';
   if (!endpoint) return 'host';
@@ -285,7 +274,6 @@ async function configureClient(
   };
 }
 
-/** Returns the client settings for an AWS service, or for a compatible service at `endpoint`. */
 async function connectionConfigFor(
   service: string,
   { endpoint, region }: { readonly endpoint: string | undefined; readonly region: string | undefined },
@@ -339,8 +327,7 @@ async function createCredentialProvider(settings: S3Settings, deps: DriverDeps) 
 
 /**
  * Returns a function that reads the configured credentials, or undefined if there are none. If only the
- * access key ID or only the secret key is set, it is ignored, as in the Lucretius agent that this daemon
- * replaces.
+ * access key ID or only the secret key is set, it is ignored, as in the Lucretius agent.
  */
 function staticCredentialProvider({ access_key_id, secret_access_key, session_token }: S3Settings) {
   if (!access_key_id || !secret_access_key) return undefined;

@@ -1,5 +1,3 @@
-// Lists the objects, the versions and the unfinished uploads in an S3 bucket, page by page.
-
 import type { DeleteMarkerEntry, ObjectVersion } from '@aws-sdk/client-s3';
 import { hasCode, SnapshotError } from '../../../errors.ts';
 import type { Limitation, ObjectHistory } from '../../contract.ts';
@@ -7,7 +5,6 @@ import { invalidResponseError } from '../../errors.ts';
 import type { BucketClient } from './bucket-client.ts';
 import { isNotImplemented } from './errors.ts';
 
-/** A version of an object, with the times when that object was replaced or deleted. */
 export type VersionWithHistory = Omit<ObjectVersion, 'StorageClass'> & ObjectHistory;
 
 const MAX_PAGE_SIZE = 1_000;
@@ -27,7 +24,6 @@ const NO_UPLOAD_LISTING: Limitation = {
 export class BucketLister {
   readonly #bucket: BucketClient;
   readonly #pageSize: number | undefined;
-  /** Whether all snapshots have the same name, so that each one replaces the previous snapshot. */
   readonly #hasStaticName: boolean;
 
   constructor(bucket: BucketClient, pageSize: number | undefined, hasStaticName: boolean) {
@@ -36,7 +32,6 @@ export class BucketLister {
     this.#hasStaticName = hasStaticName;
   }
 
-  /** Yields the objects directly below a prefix. */
   async *listCurrentObjects(Prefix: string, signal: AbortSignal) {
     const query = { Prefix, Delimiter: '/', MaxKeys: this.#pageSize ?? MAX_PAGE_SIZE };
     let ContinuationToken: string | undefined;
@@ -79,20 +74,17 @@ export class BucketLister {
     if (selected) yield selected;
   }
 
-  /** Yields the multipart uploads that were neither completed nor aborted. */
   async *listUnfinishedUploads(Prefix: string, signal: AbortSignal) {
     const requestPage = (cursor: object) =>
       this.#requestUploads({ Prefix, MaxUploads: this.#pageSize, ...cursor }, signal);
     for await (const { Uploads = [] } of pagesOf(requestPage)) yield* Uploads;
   }
 
-  /** Whether a listing shows an object with exactly this key. */
   async isListed(key: string, signal: AbortSignal): Promise<boolean> {
     const { Contents } = await this.#requestObjects({ Prefix: key, MaxKeys: 1 }, signal);
     return Contents?.[0]?.Key === key;
   }
 
-  /** Returns a limitation for each type of listing that the service does not implement. */
   async findLimitations(Prefix: string, signal: AbortSignal): Promise<readonly Limitation[]> {
     const limitations: Limitation[] = [];
     if (await isUnsupported(this.#requestVersions({ Prefix, MaxKeys: 1 }, signal)))

@@ -104,12 +104,10 @@ const RegionSchema = v.pipe(v.string(), v.regex(/^[a-z0-9][\w-]{0,62}$/i));
 const NOT_ABOUT_HEADERS =
   /Digest|Mismatch|Token|Expired|Timeout|Disconnect|^(IncompleteBody|InvalidPart|EntityToo|Authorization|KMS)/;
 
-/** Returns the HTTP status of an error, or undefined if the service has not responded. */
 export function s3StatusOf(error: unknown): number | undefined {
   return tryParse(ServiceErrorSchema, error)?.$metadata.httpStatusCode;
 }
 
-/** Whether the service has responded with one of these error names, such as `NoSuchKey`. */
 export function hasName(error: unknown, ...names: readonly string[]): boolean {
   return names.includes(tryParse(ServiceErrorSchema, error)?.name ?? '');
 }
@@ -133,12 +131,10 @@ export function mightRejectHeader(error: unknown): boolean {
   return $metadata.httpStatusCode === 400 && !NOT_ABOUT_HEADERS.test(name) && !isMismatch;
 }
 
-/** Whether the message of an error is about a checksum header. */
 export function namesChecksum(error: unknown): boolean {
   return /x-amz-(sdk-)?checksum/i.test(tryParse(ServiceErrorSchema, error)?.message ?? '');
 }
 
-/** Returns the region that the service asks for in an error. */
 export function regionNamedIn(error: unknown): string | undefined {
   const response = tryParse(ServiceErrorSchema, error);
   if (!response || ![301, 307, 400].includes(response.$metadata.httpStatusCode)) return undefined;

@@ -13,7 +13,6 @@ import { hasName, mightRejectHeader, s3StatusOf } from './errors.ts';
 export type Existence = 'exists' | 'missing' | 'unknown';
 
 interface ReaderOptions {
-  /** Read the original version of each object, even if the object was deleted or replaced. */
   readonly readsOriginals: boolean;
   /** Whether uploads now use CRC32 or SHA-256. A service only reports those checksums on request. */
   usesChecksumHeaders(): boolean;
@@ -72,7 +71,6 @@ export class ObjectReader {
     throw new SnapshotError('not_found', 'does not exist');
   }
 
-  /** Sends a HEAD request. If the service keeps rejecting it, tries without asking for the checksum. */
   async #headWithFallbacks(object: ObjectAddress, signal: AbortSignal): Promise<HeadObjectOutput> {
     const wantsChecksum = this.#options.usesChecksumHeaders() && !this.#rejectsChecksumMode;
     try {

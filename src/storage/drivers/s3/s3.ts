@@ -88,7 +88,7 @@ async function openS3(settings: S3Settings, deps: DriverDeps): Promise<Driver> {
 
     /**
      * Returns the URL of an object. The URL appears in the log, so it keeps the format of the Lucretius
-     * agent, which this daemon replaces.
+     * agent.
      */
     locate(key) {
       const { protocol, host, pathname } = endpoint ?? new URL(`https://s3.${bucket.region}.amazonaws.com`);
@@ -100,8 +100,8 @@ async function openS3(settings: S3Settings, deps: DriverDeps): Promise<Driver> {
     put(key, source, putOptions, signal) {
       const { probe } = putOptions;
       const now = deps.processes.now();
-      // A probe, the test object of `check`, is uploaded with a key that does not exist, or with a short lock
-      // or no lock. That overrides the settings.
+      // A probe is uploaded with a key that does not exist, or with a short lock or no lock. That overrides
+      // the settings.
       const properties = {
         ...uploadParametersFor(putOptions, settings, now),
         ...s3ProbeOptions(probe, settings),
@@ -157,7 +157,6 @@ async function openS3(settings: S3Settings, deps: DriverDeps): Promise<Driver> {
     delete: (Key, abortSignal) =>
       bucket.send((client) => client.send(new sdk.DeleteObjectCommand({ ...address, Key }), { abortSignal })),
 
-    /** Aborts the daemon's unfinished uploads that are too old to be still in progress. */
     async sweep(prefix, signal) {
       const removedUrls: string[] = [];
       for await (const { Key = '', UploadId, Initiated } of lister.listUnfinishedUploads(prefix, signal)) {

@@ -1,5 +1,3 @@
-// The configuration keys of an S3 destination.
-
 import * as v from 'valibot';
 import {
   type AgentKeys,
@@ -130,7 +128,6 @@ export const S3_KEYS = {
   ),
 } as const satisfies KeyDefinitions;
 
-/** Translates keys of the Lucretius agent, which this daemon replaces, into our keys. */
 export const S3_AGENT_KEYS: AgentKeys = {
   // Only an explicit false turns encryption off, so that encryption stays on with a value such as "yes".
   s3_server_side_encryption: (isOn) =>

@@ -1,5 +1,3 @@
-// Derives the parameters of an S3 upload from the settings, and names the permissions that they require.
-
 import { fieldOf } from '../../../base/fields.ts';
 import type { PutOptions } from '../../contract.ts';
 import { toStorageError } from '../../errors.ts';
@@ -40,8 +38,7 @@ export function uploadParametersFor(
 
   const lockMs = settings.s3_object_lock;
   // Leave out a lock whose configured end date has passed, because the service would reject the upload. A
-  // probe, the test object of `check`, keeps the lock, because the caller replaces the date with one in the
-  // near future.
+  // probe keeps the lock, because the caller replaces the date with one in the near future.
   const hasFixedLockEnded = !probe && fixedEnd !== undefined && hasLockEnded(fixedEnd, now);
   const fixedLockEnd = hasFixedLockEnded ? undefined : fixedEnd;
   const lockEnd = lockMs ? now.getTime() + lockMs : fixedLockEnd;

@@ -105,10 +105,6 @@ interface UploadAddress {
   readonly UploadId: string | undefined;
 }
 
-/**
- * An upload that has started. It has the parameters that the requests for its parts and for its completion
- * need.
- */
 type OpenUpload = BucketClient['address'] &
   UploadAddress & { readonly SSECustomerAlgorithm?: string; readonly SSECustomerKey?: string };
 
@@ -135,7 +131,6 @@ export class Uploader {
     this.#checksumMethod = CHECKSUM_METHODS[options.ChecksumAlgorithm ?? 'CRC32'];
   }
 
-  /** The type of checksum that uploads use now. */
   get checksumMethod(): ChecksumMethod {
     return this.#checksumMethod;
   }
@@ -145,7 +140,6 @@ export class Uploader {
     return new PartChecksums(this.#checksumMethod, () => partBytes);
   }
 
-  /** Uploads or copies an object, and returns its ETag. */
   async put(request: UploadRequest, signal: AbortSignal): Promise<{ readonly tag: string | undefined }> {
     try {
       const { copyOf } = request;
@@ -212,7 +206,6 @@ export class Uploader {
     }
   }
 
-  /** Uses MD5 for all later uploads. */
   #keepMd5(): void {
     if (this.#checksumMethod !== CHECKSUM_METHODS.off)
       this.#deps.onAdapted?.('the service rejects CRC32 checksums, using MD5 instead');
@@ -479,7 +472,6 @@ export class Uploader {
   }
 }
 
-/** Completes an upload, with or without `If-None-Match`, and returns the ETag. */
 type CompleteUpload = (condition: '*' | undefined) => Promise<string | undefined>;
 
 interface CopyPlan {

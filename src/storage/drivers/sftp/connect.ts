@@ -19,7 +19,6 @@ const HOST_KEY_ALGORITHMS: readonly ServerHostKeyAlgorithm[] = [
   'rsa-sha2-256',
 ];
 
-/** Connects, verifies the host key and logs in. Secrets are only sent to a server with a pinned key. */
 export async function connectSftp(
   settings: SftpSettings,
   ssh2: Ssh2,
@@ -80,9 +79,7 @@ function orderAlgorithms(pinnedKeys: readonly string[]): ServerHostKeyAlgorithm[
   ];
 }
 
-/**
- * Returns the auth methods in the order in which they are tried. Reads the secrets again for each connection.
- */
+/** Reads the secrets again for each connection. */
 async function readAuthMethods(
   settings: SftpSettings,
   { utils }: Ssh2,

@@ -1,5 +1,3 @@
-// Sends requests over one SFTP connection, and transfers the contents of files.
-
 import type { Client, SFTPWrapper } from 'ssh2';
 import { fieldOf } from '../../../base/fields.ts';
 import { SnapshotError } from '../../../errors.ts';
@@ -18,10 +16,8 @@ const MAX_PENDING_READS = 16;
 const STATUS_FAILURE = 4;
 
 type Callback<Result> = (error?: Error | null, result?: Result) => void;
-/** Calls a method of ssh2, with `done` as its callback. */
 export type SftpRequest<Result> = (sftp: SFTPWrapper, done: Callback<Result>) => void;
 
-/** One connection to an SFTP server, after the login. */
 export class SftpSession {
   closed = false;
   readonly #client: Client;
@@ -36,8 +32,8 @@ export class SftpSession {
   }
 
   /**
-   * Sends one request and resolves with its result. ssh2 throws if the server lacks an extension, and never
-   * calls back if the connection is closed. In both cases, this rejects.
+   * ssh2 throws if the server lacks an extension, and never calls back if the connection is closed. In both
+   * cases, this rejects.
    */
   call<Result = void>(request: SftpRequest<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
@@ -52,7 +48,6 @@ export class SftpSession {
   }
 }
 
-/** Writes the source to an open file, with several requests in flight. */
 export async function writeOpenFile(
   session: SftpSession,
   handle: Buffer,

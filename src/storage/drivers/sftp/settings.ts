@@ -1,5 +1,3 @@
-// The configuration keys of an SFTP destination.
-
 import { defineKey, type KeyDefinitions, type Values } from '../../../configuration/keys/key-definition.ts';
 import { SERVER_KEYS } from '../file-server.ts';
 

@@ -34,7 +34,6 @@ export const sftp: DriverDefinition<typeof SFTP_KEYS> = {
 const STATUS_END_OF_FILE = 1;
 const STATUS_NO_SUCH_FILE = 2;
 
-/** Returns the file operations on a server. Each operation takes a connection from a pool. */
 function createSftpAccess(settings: SftpSettings, openSession: () => Promise<SftpSession>): FileAccess {
   const connections = new ConnectionPool(openSession);
   const call = <Result = void>(request: SftpRequest<Result>, signal: AbortSignal) =>
@@ -131,14 +130,12 @@ function createSftpAccess(settings: SftpSettings, openSession: () => Promise<Sft
   return files;
 }
 
-/** Returns an error handler that ignores this SFTP status, and rethrows all other errors. */
 function ignoreStatus(code: number) {
   return (error: unknown): void => {
     if (fieldOf(error, 'code') !== code) throw error;
   };
 }
 
-/** Ignores the error for an extension that the server lacks, and rethrows all others. */
 function ignoreUnsupported(error: unknown): void {
   if (!/does not support|unsupported/i.test(String(error))) throw error;
 }

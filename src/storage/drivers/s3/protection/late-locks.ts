@@ -19,15 +19,13 @@ import type { UploadIdentity } from '../uploader.ts';
  */
 const MAX_PENDING_UPLOADS = 100;
 
-/** The lock and the hold that an upload has asked for. */
 export interface RequestedLocks
   extends Pick<
     CreateMultipartUploadRequest,
     'ObjectLockMode' | 'ObjectLockRetainUntilDate' | 'ObjectLockLegalHoldStatus'
   > {
   /**
-   * This is only set for a probe, the test object of `check`, whose lock is short. It says when the lock of a
-   * real snapshot would end.
+   * This is only set for a probe, whose lock is short. It says when the lock of a real snapshot would end.
    */
   readonly snapshotLockEnd?: Date | undefined;
 }
@@ -57,7 +55,6 @@ export class LateLocks {
     this.#deps = deps;
   }
 
-  /** Remembers an upload until `setMissing()` gets the properties of its object. */
   expect(key: string, requested: RequestedLocks, identity: UploadIdentity): void {
     if (!requested.ObjectLockRetainUntilDate && requested.ObjectLockLegalHoldStatus !== 'ON') return;
     this.#pendingUploads.set(key, { ...requested, ...identity });
@@ -154,9 +151,9 @@ function findMissingRetention(
   if (!requestedEnd) return undefined;
   const currentEndMs = head.ObjectLockRetainUntilDate?.getTime() ?? 0;
 
-  // A probe, the test object of `check`, asks for a short lock. If the bucket's default lock already lasts
-  // longer, there is nothing to set, so `check` would not learn whether setting a lock works. In that case,
-  // the probe is locked for as long as a real snapshot would be.
+  // A probe asks for a short lock. If the bucket's default lock already lasts longer, there is nothing to
+  // set, so `check` would not learn whether setting a lock works. In that case, the probe is locked for as
+  // long as a real snapshot would be.
   const isOutlasted = currentEndMs > requestedEnd.getTime() + LOCK_TOLERANCE_MS;
   const RetainUntilDate = isOutlasted && snapshotLockEnd ? snapshotLockEnd : requestedEnd;
   const retention = { Mode, RetainUntilDate };
@@ -167,7 +164,6 @@ function findMissingRetention(
   return wouldShorten || wouldWeaken ? undefined : retention;
 }
 
-/** Whether the object's lock is at least as long and as strict as the given retention. */
 function hasRetention(head: HeadObjectOutput, { Mode, RetainUntilDate }: ObjectLockRetention): boolean {
   const isLongEnough = Number(head.ObjectLockRetainUntilDate) >= Number(RetainUntilDate) - LOCK_TOLERANCE_MS;
   return isLongEnough && (isStrictMode(head.ObjectLockMode) || !isStrictMode(Mode));

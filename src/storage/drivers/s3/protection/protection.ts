@@ -1,6 +1,4 @@
-// Checks that an S3 service applies the configured *safeguards*: locks, holds, encryption keys and storage
-// classes. A service can accept such a setting and ignore it, so this file compares what the settings promise
-// with what the service reports about an object.
+// Checks that an S3 service applies the configured locks, holds, encryption keys and storage classes.
 
 import type { Readable } from 'node:stream';
 import type { DeleteObjectRequest, HeadObjectOutput } from '@aws-sdk/client-s3';
@@ -29,7 +27,6 @@ import { explainDeniedLock } from '../upload-parameters.ts';
 import type { Uploader } from '../uploader.ts';
 import { tryToWeakenLock } from './weaken-lock.ts';
 
-/** The parts of the driver that are needed to send requests. */
 interface S3Access {
   readonly bucket: BucketClient;
   readonly uploader: Uploader;
@@ -173,11 +170,7 @@ export function createS3Protection(settings: S3Settings, access: S3Access): Buck
   };
 }
 
-/**
- * Returns the parameters of CreateMultipartUpload that differ for a probe, the test object of `check`. A
- * probe either names a key that does not exist, or has a short lock or none. An undefined value removes the
- * configured parameter.
- */
+/** An undefined value in the result removes the configured parameter. */
 export function s3ProbeOptions(probe: ProbeVariant | undefined, settings: S3Settings): object {
   const { s3_object_lock: lockMs, s3_options: options = {} } = settings;
   if (probe === undefined) return {};
@@ -239,7 +232,6 @@ function listSafeguards(settings: S3Settings): Safeguard[] {
   return safeguards;
 }
 
-/** Whether the response says nothing about this lock or hold. */
 function lacksHeader({ setting, type }: Safeguard, head: HeadObjectOutput): boolean {
   if (setting === LEGAL_HOLD_SETTING) return head.ObjectLockLegalHoldStatus === undefined;
   if (setting === EVENT_HOLD_SETTING) return (head.ObjectLockEventHold ?? head.ObjectLockMode) === undefined;
@@ -324,7 +316,6 @@ interface VersionEntry {
   readonly LastModified?: Date | undefined;
 }
 
-/** Returns a list with one version, or an empty list if the entry is incomplete. */
 function toListedVersions({ Key, VersionId, LastModified }: VersionEntry, state: ListedVersion['state']) {
   if (Key === undefined || LastModified === undefined) return [];
   return [{ name: Key, version: VersionId, modifiedAt: LastModified.toISOString(), state }];

@@ -1,5 +1,5 @@
 // A service can refuse to delete a locked version, and still let the same credentials change its lock. So
-// `check` also tries to remove the lock of its test object, the *probe*, and to shorten that lock.
+// `check` also tries to remove the lock of its probe, and to shorten that lock.
 
 import type { HeadObjectOutput, ObjectLockRetention } from '@aws-sdk/client-s3';
 import { MINUTE_MS } from '../../../../base/units.ts';

@@ -376,7 +376,8 @@ class UploadSource {
 function tooManyObjectsError(): SnapshotError {
   const message = `more than ${MAX_OBJECTS} files, the limit for one prefix`;
   const advice =
-    'delete old snapshots and everything that does not belong there. Until then, this program cannot list or delete snapshots there';
+    'delete old snapshots and everything that does not belong there. Until then, ' +
+    'this program cannot list or delete snapshots there';
   return new SnapshotError('storage_failed', message, { advice });
 }
 

@@ -79,7 +79,8 @@ export const AZURE_KEYS = {
   }),
   api_version: defineKey(
     'azureVersion',
-    `Version of the API, ${MIN_API_VERSION} or later. Default: ${DEFAULT_API_VERSION}, or the latest one for the tier \`Smart\`.`,
+    `Version of the API, ${MIN_API_VERSION} or later. Default: ${DEFAULT_API_VERSION}, ` +
+      'or the latest one for the tier `Smart`.',
   ),
   customer_provided_key: defineKey(
     'secret',

@@ -42,19 +42,23 @@ export const RESTIC_ERRORS: ErrorRules = {
       name: /^RusticRepositoryNotFound$/,
       code: 'storage_misconfigured',
       advice:
-        'mount its disk, or correct "repository", "hot_repository" or the credentials of a REST server. To create it, run "rustic init". If only the hot repository is lost, add "--hot-only"',
+        'mount its disk, or correct "repository", "hot_repository" or the credentials of a REST server. ' +
+        'To create it, run "rustic init". If only the hot repository is lost, add "--hot-only"',
     },
     {
       name: /^RusticHotColdMismatch$/,
       code: 'storage_misconfigured',
       advice:
-        'set "repository" and "hot_repository" to the two parts of the same repository, and mount their disks. If they are correct, one has lost its files: an empty cold repository means that its snapshots are lost',
+        'set "repository" and "hot_repository" to the two parts of the same repository, ' +
+        'and mount their disks. If they are correct, one has lost its files: ' +
+        'an empty cold repository means that its snapshots are lost',
     },
     {
       name: /^RusticFileNotFound$/,
       code: 'storage_failed',
       advice:
-        'run "rustic check". If only the hot repository lacks files, use the same "hot_repository" on all nodes, empty it, and run "rustic init --hot-only"',
+        'run "rustic check". If only the hot repository lacks files, ' +
+        'use the same "hot_repository" on all nodes, empty it, and run "rustic init --hot-only"',
     },
     {
       name: /^RusticBackendUnsupported$/,

@@ -105,10 +105,8 @@ const MAX_STDERR_LENGTH = 16_384;
  */
 const ERROR_NAMES: readonly (readonly [RegExp, string])[] = [
   [/InvalidObjectState/, 'InvalidObjectState'],
-  [
-    /append-only|(Remove\(<|unable to remove )<?snapshot.*(403|denied|not permitted)|403 Forbidden\) for url \S+\/snapshots\//i,
-    'ObjectLocked',
-  ],
+  [/append-only|403 Forbidden\) for url \S+\/snapshots\//i, 'ObjectLocked'],
+  [/(Remove\(<|unable to remove )<?snapshot.*(403|denied|not permitted)/i, 'ObjectLocked'],
   [/already locked/i, 'restic 11'],
   [/wrong password|password .*incorrect/i, 'restic 12'],
   [/no space left|disk quota exceeded|insufficient storage/i, 'ENOSPC'],
@@ -129,8 +127,10 @@ const REPOSITORY_LOCKED = 'restic 11';
  * restic. It would otherwise retry requests that the server has rejected for good, and keep trying to open
  * the repository, although our callers retry that anyway.
  */
-const USELESS_RETRY =
-  /\(<config.*returned error, retrying|returned error, retrying after .*(\(40[13]\)|denied|not permitted|read-only file|no space left)/i;
+const USELESS_RETRIES = [
+  /\(<config.*returned error, retrying/i,
+  /returned error, retrying after .*(\(40[13]\)|denied|not permitted|read-only file|no space left)/i,
+];
 
 export const RESTIC: Dialect = {
   name: 'restic',
@@ -194,7 +194,7 @@ export async function* readRestic(
   let stderr = '';
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
     if (!child.killed) stderr = truncateMiddle(stderr + text);
-    if (USELESS_RETRY.test(stderr)) stopProgram(child, exited);
+    if (USELESS_RETRIES.some((pattern) => pattern.test(stderr))) stopProgram(child, exited);
   });
 
   // An upload has no timeout, because its progress is not visible. Both programs limit their own retries.

@@ -68,11 +68,16 @@ async function findPacks(
 function restoreAdvice(repository: string, snapshotId: string, packs: readonly string[]): string {
   const wait = 'wait for the restore, which can take hours, and run this again';
   if (packs.length === 0)
-    return `request them with "rustic restore --dry-run --dry-run-warmup --warm-up-command" for snapshot ${snapshotId.slice(0, 8)}, ${wait}`;
+    return (
+      'request them with "rustic restore --dry-run --dry-run-warmup --warm-up-command" for snapshot ' +
+      `${snapshotId.slice(0, 8)}, ${wait}`
+    );
   const location = parseS3Location(repository);
   if (!location) return `request these files, ${wait}: ${packs.join(' ')}`;
   const { endpoint, bucket, prefix } = location;
   const key = prefix ? `${prefix}/$file` : '$file';
-  const request = `aws s3api restore-object --endpoint-url ${endpoint} --bucket ${bucket} --key "${key}" --restore-request Days=7`;
+  const request =
+    `aws s3api restore-object --endpoint-url ${endpoint} --bucket ${bucket} --key "${key}" ` +
+    '--restore-request Days=7';
   return `request the files with this command, ${wait}: for file in ${packs.join(' ')}; do ${request}; done`;
 }

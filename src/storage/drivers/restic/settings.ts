@@ -12,7 +12,8 @@ import { RUSTIC } from './rustic.ts';
 export const RESTIC_KEYS = {
   repository: defineKey(
     'repository',
-    'Repository in restic syntax, such as `/srv/restic` or `s3:https://s3.example/bucket`. Create it with `restic init`.',
+    'Repository in restic syntax, such as `/srv/restic` or `s3:https://s3.example/bucket`. ' +
+      'Create it with `restic init`.',
     { required: true, example: '<repository>' },
   ),
   password: defineKey(
@@ -30,11 +31,13 @@ export const RESTIC_KEYS = {
   binary: defineKey('text', '`restic`, `rustic`, or the path to one of them.', { default: 'restic' }),
   hot_repository: defineKey(
     'repository',
-    'Only for [rustic](restic.md): a second repository for the metadata, so that `repository` can be in an archive tier.',
+    'Only for [rustic](restic.md): a second repository for the metadata, ' +
+      'so that `repository` can be in an archive tier.',
   ),
   options: defineKey(
     'texts',
-    'Extended options for restic, such as `s3.storage-class=STANDARD_IA`. For rustic: OpenDAL options of `repository`, such as `default_storage_class=GLACIER`.',
+    'Extended options for restic, such as `s3.storage-class=STANDARD_IA`. For rustic: ' +
+      'OpenDAL options of `repository`, such as `default_storage_class=GLACIER`.',
   ),
   environment: defineKey(
     'environment',

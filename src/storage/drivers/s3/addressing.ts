@@ -76,7 +76,9 @@ export async function detectStyle(
     (pathTrial.result !== 'refused' || hasName(pathTrial.error, ...SELF_EXPLANATORY_ERRORS))
   )
     throw pathTrial.error;
-  const message = `the bucket is not available at ${bucket}.${endpoint.hostname}, and the service does not confirm it in path style`;
+  const message =
+    `the bucket is not available at ${bucket}.${endpoint.hostname}, ` +
+    'and the service does not confirm it in path style';
   throw new SnapshotError('storage_unavailable', message, {
     advice:
       'check that "s3_endpoint" names no bucket. If the service needs path style, set "s3_force_path_style"',

@@ -43,7 +43,9 @@ export const S3_ERRORS: ErrorRules = {
       name: /^CredentialsProviderError$/,
       code: 'storage_login_failed',
       advice:
-        'give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the .env file beside the configuration: snapshot.env for snapshot.json, recovery.env for recovery.json (docs/daemon.md#credentials-for-s3)',
+        'give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the .env file ' +
+        'beside the configuration: snapshot.env for snapshot.json, ' +
+        'recovery.env for recovery.json (docs/daemon.md#credentials-for-s3)',
     },
     {
       name: /^RequestTimeTooSkewed$/,
@@ -65,7 +67,8 @@ export const S3_ERRORS: ErrorRules = {
       name: /^NotImplemented$/,
       code: 'storage_misconfigured',
       advice:
-        'remove the settings that this storage service does not support, such as "s3_object_lock" or a part of "s3_options"',
+        'remove the settings that this storage service does not support, ' +
+        'such as "s3_object_lock" or a part of "s3_options"',
     },
     {
       name: /^(kms:KeyNotFound|KMS\.(NotFound|Disabled)Exception)$/,

@@ -118,7 +118,8 @@ export const S3_KEYS = {
   }),
   customer_provided_key: defineKey(
     'secret',
-    'Encryption key for each request (SSE-C). The service does not store it: if you lose the key, you lose the snapshots.',
+    'Encryption key for each request (SSE-C). The service does not store it: if you lose the key, ' +
+      'you lose the snapshots.',
     { protects: true },
   ),
   s3_options: defineKey(

@@ -130,7 +130,9 @@ function unknownHostKeyError(key: Buffer, pinnedKeys: readonly string[]): Snapsh
       advice: `${howToCompare}. If it shows the same key, set "host_key" to it`,
     });
   return new SnapshotError('storage_misconfigured', `the host key does not match "host_key": ${actualKey}`, {
-    advice: `${howToCompare}, and only change "host_key" if it shows the same key: an attacker might be impersonating the server`,
+    advice:
+      `${howToCompare}, and only change "host_key" if it shows the same key: ` +
+      'an attacker might be impersonating the server',
   });
 }
 

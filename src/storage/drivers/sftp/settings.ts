@@ -7,7 +7,8 @@ export const SFTP_KEYS = {
   ...SERVER_KEYS,
   host_key: defineKey(
     'texts',
-    "The server's host key: a line from `ssh-keyscan`, or a fingerprint. Can be a list while you rotate the key. `vault-snapshotd check` shows the current key.",
+    "The server's host key: a line from `ssh-keyscan`, or a fingerprint. " +
+      'Can be a list while you rotate the key. `vault-snapshotd check` shows the current key.',
     { example: '<ssh-ed25519 AAAA…>' },
   ),
   private_key: defineKey(

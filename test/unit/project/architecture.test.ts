@@ -83,7 +83,7 @@ describe('the architecture', () => {
       shared.filter(
         (path) =>
           path.startsWith('src/') &&
-          !/^src\/(base\/|storage\/(errors|drivers\/restic\/program)\.ts|errors\.ts)/.test(path),
+          !/^src\/(base\/|storage\/(errors|drivers\/restic\/(errors|program))\.ts|errors\.ts)/.test(path),
       ),
     ).toEqual([]);
     expect(

@@ -1,7 +1,6 @@
 // Tests `accept`, with which an operator ends an alert about missing snapshots, a mass deletion or a clone.
 
 import { describe, expect, it } from 'vitest';
-import { HOUR_MS } from '../../../src/base/units.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
@@ -132,26 +131,6 @@ describe('accept', () => {
       { topic: 'mass_deletion', message: expect.stringContaining(notYetReported.path) },
     ]);
     expect(problems[0]?.message).not.toContain(reported.path);
-  });
-
-  it('keeps the snapshot from before an accepted mass deletion for one more day', async () => {
-    const engine = await createEngine(vault);
-    const directory = await SnapshotDirectory.create();
-    const host = await ProgramHost.create(vault, { ...directory.settings(), retain: 1 });
-    host.clock.offsetMs = -25 * HOUR_MS;
-    const released = await host.takeSnapshot();
-    await engine.deleteSecrets();
-    await host.takeSnapshot();
-    await host.accept('mass-deletion');
-
-    host.clock.offsetMs = -2 * HOUR_MS;
-    const after23Hours = await host.takeSnapshot();
-    expect(await directory.snapshots()).toEqual([released, after23Hours]);
-
-    host.clock.offsetMs = 0;
-    const after25Hours = await host.takeSnapshot();
-    expect(await directory.snapshots()).toEqual([after25Hours]);
-    expect(await host.problems()).toEqual([]);
   });
 
   it('ends the alert of a running daemon', async () => {

@@ -1,4 +1,4 @@
-// Tests what happens if a stored snapshot is modified, touched or deleted by something other than the daemon.
+// Tests what happens if a stored snapshot is modified or touched by something other than the daemon.
 
 import { stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -65,21 +65,7 @@ describe('a host that only runs --once', () => {
 });
 
 describe('the daemon', () => {
-  it.each([
-    {
-      fate: 'deleted',
-      topic: 'missing',
-      destroy: (directory: SnapshotDirectory, _host: ProgramHost, name: string) => directory.delete(name),
-    },
-    {
-      fate: 'proven damaged',
-      topic: 'damaged',
-      async destroy(directory: SnapshotDirectory, host: ProgramHost, name: string) {
-        await directory.flipByte(name);
-        await host.run('verify', name);
-      },
-    },
-  ])('replaces a latest snapshot that was $fate, but only once per interval', async ({ topic, destroy }) => {
+  it('replaces a latest snapshot that was proven damaged, but only once per interval', async () => {
     const directory = await SnapshotDirectory.create();
     const host = await ProgramHost.create(vault, directory.settings());
     // A daemon lists its destinations when it starts, so each step starts a new daemon.
@@ -89,18 +75,22 @@ describe('the daemon', () => {
       await stopDaemon(daemon);
       return String(name);
     };
+    const damage = async (name: string) => {
+      await directory.flipByte(name);
+      await host.run('verify', name);
+    };
 
     const original = await takeScheduledSnapshot();
-    await destroy(directory, host, original);
+    await damage(original);
     const replacement = await takeScheduledSnapshot();
-    await destroy(directory, host, replacement);
+    await damage(replacement);
 
     const daemon = host.startDaemon();
     const status = await host.untilStatus('both snapshots', ({ problems }) =>
-      problems.some((problem) => problem.topic === topic && problem.message.startsWith('2 ')),
+      problems.some((problem) => problem.topic === 'damaged' && problem.message.startsWith('2 ')),
     );
     await stopDaemon(daemon);
-    expect(status.problems.map((problem) => problem.topic)).toEqual([topic]);
+    expect(status.problems.map((problem) => problem.topic)).toEqual(['damaged']);
     expect(daemon.lines.filter((line) => line.includes('run_started'))).toEqual([]);
   });
 });

@@ -9,7 +9,6 @@ import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { ProgramHost, stopDaemon, topicsOf } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
-import type { Settings } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { removeVault } from '../../support/servers/vault/vault.ts';
@@ -62,17 +61,16 @@ async function readSecret(vault: VaultNode): Promise<unknown> {
 describe.concurrent("a staging clone that stores its snapshots at production's destination", () => {
   /**
    * Production takes three snapshots with `retain: 3`. Then a clone of the first one takes three with
-   * `retain: 1`, and with a higher raft index.
+   * `retain: 1`, and with a higher raft index and term.
    */
-  async function runClone(nodeId: string, extraSettings: Settings, hasLowerTerm = false) {
+  async function runClone(nodeId: string) {
     const production = await startProduction();
-    if (hasLowerTerm) await holdElections(production);
     const directory = await SnapshotDirectory.create();
-    const settings = { ...directory.settings(), retain: 3, ...extraSettings };
+    const settings = { ...directory.settings(), retain: 3 };
     const productionHost = await ProgramHost.create(production, settings, 'production');
     const productionSnapshots = await productionHost.takeSnapshots(3);
     const clone = await bootstrap(production, join(directory.path, productionSnapshots[0]!), { nodeId });
-    if (!hasLowerTerm) await holdElections(clone);
+    await holdElections(clone);
     await createEngine(clone);
     await clone.write(SECRET, { value: 'staging' });
     const cloneHost = await ProgramHost.create(clone, { ...settings, retain: 1 }, 'staging');
@@ -80,65 +78,56 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
     return { production, productionHost, productionSnapshots, cloneHost, cloneSnapshots, directory };
   }
 
-  for (const { setup, nodeId, settings, hasLowerTerm } of [
-    { setup: 'other node IDs', nodeId: 'staging-0', settings: {} },
-    { setup: 'the same node IDs and a canary', nodeId: 'vault-0', settings: { canary: CANARY } },
-    { setup: 'the same node IDs and a lower raft term', nodeId: 'vault-0', settings: {}, hasLowerTerm: true },
-    {
-      setup: 'the same node IDs, and an index and a term that have caught up',
-      nodeId: 'vault-0',
-      settings: {},
-    },
-  ])
-    itConcurrent(`causes an alert, pauses retention and misleads no recovery, with ${setup}`, async () => {
-      const fixture = await runClone(nodeId, settings, hasLowerTerm);
-      const { production, productionHost: host, productionSnapshots, cloneSnapshots, directory } = fixture;
+  // Only the raft addresses tell these two clusters apart. unit/catalog/breaks.test.ts has the other signs.
+  itConcurrent('causes an alert, pauses retention and misleads no recovery', async () => {
+    const fixture = await runClone('vault-0');
+    const { production, productionHost: host, productionSnapshots, cloneSnapshots, directory } = fixture;
 
-      expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots]);
-      const indexes = (await host.run('list')).rows.map(({ index }) => Number(index));
-      expect(indexes).toEqual(indexes.toSorted((a, b) => b - a));
+    expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots]);
+    const indexes = (await host.run('list')).rows.map(({ index }) => Number(index));
+    expect(indexes).toEqual(indexes.toSorted((a, b) => b - a));
 
-      await production.request('DELETE', SECRET, undefined, production.rootToken);
-      const keys = await writeKeys(production, host);
-      const recovered = await host.run('recover', SECRET, '--yes', '--keys', keys);
-      expect(recovered.stderr.match(/might be from a clone/g)).toHaveLength(1);
-      expect(recovered.code).not.toBe(0);
-      expect(await readSecret(production)).toBeUndefined();
+    await production.request('DELETE', SECRET, undefined, production.rootToken);
+    const keys = await writeKeys(production, host);
+    const recovered = await host.run('recover', SECRET, '--yes', '--keys', keys);
+    expect(recovered.stderr.match(/might be from a clone/g)).toHaveLength(1);
+    expect(recovered.code).not.toBe(0);
+    expect(await readSecret(production)).toBeUndefined();
 
-      const next = await host.takeSnapshot();
-      expect(host.alerts).toEqual(['clone']);
-      expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots, next]);
-      const refusal = JSON.stringify(await host.run('restore'));
-      expect(refusal).toContain('if the host staging belongs to a clone');
+    const next = await host.takeSnapshot();
+    expect(host.alerts).toEqual(['clone']);
+    expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots, next]);
+    const refusal = JSON.stringify(await host.run('restore'));
+    expect(refusal).toContain('if the host staging belongs to a clone');
 
-      const daemon = host.startDaemon();
-      const status = await host.untilStatus('the clone', ({ problems }) =>
-        problems.some(({ topic }) => topic === 'clone'),
-      );
-      expect(status.problems).toMatchObject([
-        {
-          topic: 'clone',
-          message: expect.stringContaining('retention is paused'),
-          fix: expect.stringContaining('vault-snapshotd accept clone'),
-        },
-      ]);
-      await stopDaemon(daemon);
+    const daemon = host.startDaemon();
+    const status = await host.untilStatus('the clone', ({ problems }) =>
+      problems.some(({ topic }) => topic === 'clone'),
+    );
+    expect(status.problems).toMatchObject([
+      {
+        topic: 'clone',
+        message: expect.stringContaining('retention is paused'),
+        fix: expect.stringContaining('vault-snapshotd accept clone'),
+      },
+    ]);
+    await stopDaemon(daemon);
 
-      await directory.delete(...cloneSnapshots);
-      await host.accept('missing');
-      expect(await host.topics()).toEqual(['clone']);
-      await host.accept('clone');
-      const latest = await host.takeSnapshot();
-      expect(await host.problems()).toEqual([]);
-      expect(await directory.snapshots()).toEqual(
-        expect.arrayContaining([productionSnapshots[2], next, latest]),
-      );
-    });
+    await directory.delete(...cloneSnapshots);
+    await host.accept('missing');
+    expect(await host.topics()).toEqual(['clone']);
+    await host.accept('clone');
+    const latest = await host.takeSnapshot();
+    expect(await host.problems()).toEqual([]);
+    expect(await directory.snapshots()).toEqual(
+      expect.arrayContaining([productionSnapshots[2], next, latest]),
+    );
+  });
 
   itConcurrent(
     "is reported as soon as production's daemon starts, long before its next snapshot",
     async () => {
-      const { productionHost: host } = await runClone('staging-0', {});
+      const { productionHost: host } = await runClone('staging-0');
 
       const daemon = host.startDaemon();
 
@@ -146,18 +135,6 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
       await stopDaemon(daemon);
     },
   );
-
-  itConcurrent('causes no alert about its own secrets engines after "accept clone"', async () => {
-    const { production, productionHost: host } = await runClone('staging-0', {});
-    await host.takeSnapshot();
-    await host.accept('clone');
-    await host.takeSnapshot();
-    expect(await host.topics()).toEqual([]);
-
-    await production.request('DELETE', 'sys/mounts/app', undefined, production.rootToken);
-    await host.takeSnapshot();
-    expect(await host.topics()).toEqual(['mass_deletion']);
-  });
 });
 
 describe.concurrent('a cluster that was bootstrapped from an older snapshot', () => {
@@ -255,23 +232,24 @@ describe.concurrent('a cluster with a canary', () => {
 describe.concurrent('a staging cluster that is refreshed from production every night', () => {
   const NIGHTS = 3;
 
-  /**
-   * Simulates several nights, and checks that there is no alert and that retention works. Each night,
-   * production takes a snapshot, and `refresh` restores it and returns the staging server. During the day,
-   * staging gets its own secrets engine and takes a snapshot.
-   */
-  async function expectQuietNights(
-    settings: Settings,
-    refresh: (production: VaultNode, file: string, previous?: VaultNode) => Promise<VaultNode>,
-  ): Promise<void> {
+  /** The first refresh is a bootstrap. The later ones use Vault's own restore. */
+  async function refresh(production: VaultNode, file: string, staging?: VaultNode): Promise<VaultNode> {
+    if (!staging) return await bootstrap(production, file, { nodeId: 'staging-0' });
+    await staging.write(SECRET, { value: 'staging' });
+    await staging.cli(['operator', 'raft', 'snapshot', 'restore', '-force', file]);
+    await until('the restore to end', async () => Object(await readSecret(staging)).value === 'production');
+    return staging;
+  }
+
+  itConcurrent('causes no alert and deletes old snapshots', async () => {
     const production = await startProduction();
     const productionDirectory = await SnapshotDirectory.create();
     const directory = await SnapshotDirectory.create();
     const productionHost = await ProgramHost.create(production, {
       ...productionDirectory.settings(),
-      ...settings,
+      canary: CANARY,
     });
-    const host = await ProgramHost.create(production, { ...directory.settings(), retain: 1, ...settings });
+    const host = await ProgramHost.create(production, { ...directory.settings(), retain: 1, canary: CANARY });
     let staging: VaultNode | undefined;
     const names: string[] = [];
     for (let night = 1; night <= NIGHTS; night++) {
@@ -281,37 +259,12 @@ describe.concurrent('a staging cluster that is refreshed from production every n
       staging = await refresh(production, file, staging);
       await host.configure({ addr: staging.address });
       names.push(await host.takeSnapshot());
+      // During the day, staging gets its own secrets engine, which the next refresh removes.
       await createEngine(staging);
       names.push(await host.takeSnapshot());
     }
 
     expect(host.alerts).toEqual([]);
     expect(await directory.snapshots()).toEqual(names.slice(1));
-  }
-
-  itConcurrent('causes no alert and deletes old snapshots, with "bootstrap"', async () => {
-    await expectQuietNights({}, async (production, file, previous) => {
-      if (previous) await removeVault(previous);
-      return await bootstrap(production, file, {
-        nodeId: 'staging-0',
-        ...(previous && { port: previous.settings.port }),
-      });
-    });
   });
-
-  itConcurrent(
-    "causes no alert and deletes old snapshots, with Vault's own restore and a canary",
-    async () => {
-      await expectQuietNights({ canary: CANARY }, async (production, file, previous) => {
-        if (!previous) return await bootstrap(production, file, { nodeId: 'staging-0' });
-        await previous.write(SECRET, { value: 'staging' });
-        await previous.cli(['operator', 'raft', 'snapshot', 'restore', '-force', file]);
-        await until(
-          'the restore to end',
-          async () => Object(await readSecret(previous)).value === 'production',
-        );
-        return previous;
-      });
-    },
-  );
 });

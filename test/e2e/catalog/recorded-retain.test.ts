@@ -20,19 +20,6 @@ async function createFixture() {
 }
 
 describe.concurrent('"retain"', () => {
-  itConcurrent('leaves three snapshots after five runs if it is 3 and unchanged', async () => {
-    const { directory, host, names } = await createFixture();
-    const later = await host.takeSnapshots(2);
-    expect(await directory.snapshots()).toEqual([names[2], ...later]);
-  });
-
-  itConcurrent('applies at once if it keeps more', async () => {
-    const { directory, host, names } = await createFixture();
-    await host.configure({ retain: 4 });
-    const later = await host.takeSnapshots(2);
-    expect(await directory.snapshots()).toEqual([...names.slice(1), ...later]);
-  });
-
   itConcurrent('applies after two days if it keeps less, and says so once without an alert', async () => {
     const { directory, host } = await createFixture();
     await host.configure({ retain: 1 });

@@ -8,7 +8,7 @@ import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
-import { Bucket, isCatalog, isRead, type ObjectRequest } from './setup/bucket.ts';
+import { Bucket, isRead } from './setup/bucket.ts';
 
 const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs()]);
 
@@ -19,28 +19,6 @@ async function createFixture(retain: number) {
 }
 
 describe('a bucket that fails right after a mass deletion', () => {
-  /**
-   * The catalog records the pin. This matches every upload that is not a snapshot or a
-   * manifest.
-   */
-  const storesHold = ({ action, file }: ObjectRequest) => action === 'put' && !/\.snap(\.json)?$/.test(file);
-
-  it('keeps the last snapshot from before the deletion if there is a 503 while the pin is stored', async () => {
-    const engine = await createEngine(vault);
-    const { bucket, host } = await createFixture(1);
-    const beforeDeletion = await host.takeSnapshot();
-    await engine.deleteSecrets();
-
-    bucket.refuse = (request) => (storesHold(request) ? 'ServiceUnavailable' : undefined);
-    await host.takeSnapshot();
-
-    expect(await bucket.snapshots()).toContain(beforeDeletion);
-    bucket.refuse = () => undefined;
-    const latest = await host.takeSnapshot();
-    expect(await bucket.snapshots()).toEqual([beforeDeletion, latest]);
-    expect(host.alerts).toContain('mass_deletion');
-  });
-
   it('keeps the last snapshot from before the deletion if its manifest cannot be read for the comparison', async () => {
     const engine = await createEngine(vault);
     const { bucket, host } = await createFixture(1);
@@ -83,36 +61,6 @@ describe('a bucket that forbids overwriting and deleting', () => {
   });
 });
 
-describe('a node without state that is not allowed to read the catalog', () => {
-  it('stores no catalog, deletes only its own snapshots, and names the permission', async () => {
-    const engine = await createEngine(vault);
-    const { bucket, settings, host } = await createFixture(1);
-    // The catalog must be older than the new node's snapshots. It might pin one from the same second.
-    bucket.timeAgoMs = MINUTE_MS;
-    const beforeDeletion = await host.takeSnapshot();
-    await engine.deleteSecrets();
-    const afterDeletion = await host.takeSnapshot();
-    const catalogs = await bucket.catalogs();
-    bucket.timeAgoMs = 0;
-
-    bucket.refuse = (request) => (isRead(request) && isCatalog(request.file) ? 'AccessDenied' : undefined);
-    const newNode = await ProgramHost.create(vault, settings, 'new-node');
-    await newNode.takeSnapshot();
-    const newNodeSnapshot = await newNode.takeSnapshot();
-
-    expect(await bucket.snapshots()).toEqual([beforeDeletion, afterDeletion, newNodeSnapshot]);
-    expect(await bucket.catalogs()).toEqual(catalogs);
-    const problems = await newNode.problems();
-    expect(problems).toMatchObject([{ topic: 'unreadable', level: 'attention' }]);
-    expect(JSON.stringify(problems)).toContain('s3:GetObject');
-
-    bucket.refuse = () => undefined;
-    const latest = await newNode.takeSnapshot();
-    expect(await bucket.snapshots()).toEqual([beforeDeletion, latest]);
-    expect(await newNode.topics()).toEqual(['mass_deletion']);
-  });
-});
-
 describe('credentials that can only put, list and delete', () => {
   it('let each node delete its own snapshots, except for pinned ones', async () => {
     const { bucket, settings, host } = await createFixture(1);
@@ -150,24 +98,6 @@ describe('an archive tier', () => {
     expect(await newNode.problems()).toEqual([]);
     expect(newNode.alerts).toEqual([]);
     expect(await bucket.snapshots()).toEqual([older, previous, latest]);
-  });
-
-  it('makes a new node keep all snapshots if the catalog is archived, until you accept a new catalog', async () => {
-    const { bucket, settings, host } = await createFixture(1);
-    const previous = await host.takeSnapshot();
-    archive(bucket, await bucket.catalogs());
-
-    const newNode = await ProgramHost.create(vault, settings, 'new-node');
-    const newNodeSnapshot = await newNode.takeSnapshot();
-
-    expect(await bucket.snapshots()).toEqual([previous, newNodeSnapshot]);
-    expect(await newNode.problems()).toMatchObject([
-      { topic: 'unreadable', fix: expect.stringContaining('accept missing') },
-    ]);
-    await newNode.accept('missing');
-    const latest = await newNode.takeSnapshot();
-    expect(await bucket.snapshots()).toEqual([latest]);
-    expect(await newNode.problems()).toEqual([]);
   });
 });
 

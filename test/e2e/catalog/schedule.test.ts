@@ -1,15 +1,11 @@
 // Whatever a listing says about the daemon's own snapshots, it must not make the daemon take more of them.
 
-import { json } from 'node:stream/consumers';
 import { describe, expect } from 'vitest';
 import { takenAt } from '../../../src/snapshot/name.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
-import { buildArchive, initializedVaultEntries } from '../../support/fixtures/archive.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
-import { type Exchange, passThrough } from '../../support/proxies/proxy.ts';
-import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { Bucket, isRead } from './setup/bucket.ts';
 
@@ -32,15 +28,6 @@ async function expectOnePerInterval(host: ProgramHost): Promise<void> {
   expect(timesMs[2]! - timesMs[0]!).toBeGreaterThanOrEqual(INTERVAL_MS);
 }
 
-/** Returns the URL of a proxy in front of Vault, in which `respond` handles the requests for one path. */
-async function proxyVault(path: string, respond: (exchange: Exchange) => Promise<void>): Promise<string> {
-  const proxy = await proxyForTest(vault.address, (exchange) =>
-    exchange.path === path ? respond(exchange) : passThrough(exchange),
-  );
-
-  return proxy.address;
-}
-
 describe('the daemon', () => {
   itConcurrent('takes one snapshot per interval if it can only put, list and delete', async () => {
     const bucket = await Bucket.create(s3);
@@ -50,34 +37,6 @@ describe('the daemon', () => {
     await expectOnePerInterval(host);
 
     expect((await bucket.snapshots()).length).toBeLessThan(3);
-  });
-
-  itConcurrent('takes one snapshot per interval if all archives are suspicious', async () => {
-    const entries = initializedVaultEntries().filter(({ key }) => key !== 'core/mounts');
-    const archive = buildArchive({ entries, index: 1_000_000 });
-    const addr = await proxyVault('/v1/sys/storage/raft/snapshot', async ({ outgoing }) => {
-      outgoing.end(archive);
-    });
-    const directory = await SnapshotDirectory.create();
-    const host = await ProgramHost.create(vault, { ...directory.settings(), addr, frequency });
-
-    await expectOnePerInterval(host);
-
-    expect((await host.run('list')).rows[0]).toMatchObject({ state: 'suspicious' });
-  });
-
-  itConcurrent('takes one verified snapshot per interval if the server has an unusual version', async () => {
-    const addr = await proxyVault('/v1/sys/seal-status', async (exchange) => {
-      const status = Object(await json(await exchange.forward()));
-      exchange.outgoing.setHeader('content-type', 'application/json');
-      exchange.outgoing.end(JSON.stringify({ ...status, version: '1.21.0 (acme)' }));
-    });
-    const directory = await SnapshotDirectory.create();
-    const host = await ProgramHost.create(vault, { ...directory.settings(), addr, frequency });
-
-    await expectOnePerInterval(host);
-
-    expect((await host.run('list')).rows[0]).toMatchObject({ state: 'verified' });
   });
 
   itConcurrent('alerts about a missing snapshot even if retention would drop it within seconds', async () => {

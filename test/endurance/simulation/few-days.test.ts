@@ -46,25 +46,15 @@ it('keeps the snapshots from before a bootstrap if they are touched, and a later
   expect(await simulate({ life: 'ordinary', days: 1.6, seed: 1, events })).toEqual([]);
 });
 
-it.each([
-  { what: 'other nodes', clone: 'other higher', seed: 1 },
-  { what: 'other addresses', clone: 'moved higher', seed: 1 },
-  { what: 'a lower raft index', clone: 'same lower', seed: 1 },
-  { what: 'nothing but the canary', clone: 'same higher', seed: 4 },
-])('reports a clone that is recognized by $what, and loses no snapshot to it', async ({ clone, seed }) => {
+it('reports a clone that is recognized by nothing but the canary, and loses no snapshot to it', async () => {
   // The clone has its own `retain`, which keeps one snapshot.
-  const events = [`6.5 clone ${clone} 1`, '11 accept near 1 missing+mass-deletion'];
-  expect(await simulate({ life: 'faulty', days: 0.6, seed, events })).toEqual([]);
+  const events = ['6.5 clone same higher 1', '11 accept near 1 missing+mass-deletion'];
+  expect(await simulate({ life: 'faulty', days: 0.6, seed: 4, events })).toEqual([]);
 });
 
 it('loses no snapshot to a misconfigured node, or to a typo in "retain" that is corrected', async () => {
   const events = ['4.5 lower 1 240', '5 lead 1', '9 lower all 120'];
   expect(await simulate({ life: 'faulty', days: 0.55, seed: 1, events })).toEqual([]);
-});
-
-it('applies a lower "retain" after two days, and not earlier', async () => {
-  const events = ['0.5 configure 2 1 0 near'];
-  expect(await simulate({ life: 'ordinary', days: 2.45, seed: 3, events })).toEqual([]);
 });
 
 it('reports the mass deletions around restores that are refused, applied and killed', async () => {

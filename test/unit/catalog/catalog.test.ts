@@ -567,6 +567,38 @@ describe('a missing snapshot', () => {
     expect(leader.state.destinations[0]?.missing).toEqual([young, kept]);
   });
 
+  it.each([
+    {
+      when: 'a new rule deletes many old snapshots at once',
+      retain: { daily: 30, monthly: 24 },
+      expiresAfterMs: 30 * DAY_MS,
+      expiredMs: [31, 60, 90, 365].map((days) => days * DAY_MS),
+    },
+    {
+      when: 'a script keeps the last 12',
+      retain: {},
+      expiresAfterMs: 10 * HOUR_MS,
+      expiredMs: [11, 12, 13].map((hours) => hours * HOUR_MS),
+    },
+    {
+      when: 'a rule of 30 days is faster than "within: 30d"',
+      retain: { within_ms: 30 * DAY_MS },
+      expiresAfterMs: 30 * DAY_MS,
+      expiredMs: [30 * DAY_MS - 10 * MINUTE_MS],
+    },
+  ])('is not reported with "expires_after" if $when', async ({ retain, expiresAfterMs, expiredMs }) => {
+    const { aws, leader, clock, addNode } = await createCluster({ retain: { ...KEEP_ALL, ...retain } });
+    const watcher = await addNode('watcher');
+    const expired = expiredMs.map((ageMs) => addSnapshot(aws, new Date(+clock.now() - ageMs)));
+    await runDaemons([leader, watcher], 20 * MINUTE_MS);
+    expect(leader.state.destinations[0]?.catalog?.files).toEqual(expect.arrayContaining(expired));
+
+    for (const { cluster } of [leader, watcher]) Object.assign(cluster.destinations[0]!, { expiresAfterMs });
+    for (const name of expired) deleteMatching(aws, name);
+    await runDaemons([leader, watcher], 20 * MINUTE_MS);
+    expect([leader, watcher].map(topicsOf)).toEqual([[], []]);
+  });
+
   it('is not reported if retention deletes it during a listing', async () => {
     const { aws, leader, standby, clock } = await createCluster(keepLast(1));
     await runDaemons([leader, standby], 0.5 * HOUR_MS);
@@ -776,14 +808,27 @@ describe.each([
   });
 
   it('is only replaced by "accept", and not if a permission is missing', async () => {
-    const { clock, fresh: newNode } = await startNewLeader();
+    const { aws, clock, fresh: newNode } = await startNewLeader();
+    const [{ message = '', fix = '' } = {}] = findProblems(newNode.state, clock.now());
+    expect(message.includes('s3:GetObject')).toBe(error === DENIED);
+    expect(fix.includes('accept missing')).toBe(error !== DENIED);
     const { loop, stop } = startLoopWithRetention(newNode);
     await clock.advance(MINUTE_MS);
     await loop.accept('aws', { what: 'missing', confirm: 'all' });
     await clock.advance(MINUTE_MS);
-    await stop();
     expect(topicsOf(newNode)).toEqual(error === DENIED ? ['unreadable'] : []);
+    await clock.advance(HOUR_MS);
+    await stop();
+    expect(timesOfDayIn(aws).includes('13:00')).toBe(error === DENIED);
   });
+
+  if (error)
+    it('has its pins again as soon as it can be read', async () => {
+      const { aws, fresh: newNode } = await startNewLeader();
+      aws.step = async () => undefined;
+      await runDaemons([newNode], HOUR_MS);
+      expect([timesOfDayIn(aws), topicsOf(newNode)]).toEqual([['12:00', '17:00'], ['mass_deletion']]);
+    });
 });
 
 describe('two nodes that disagree about the catalog', () => {
@@ -1093,6 +1138,14 @@ it('stores a valid manifest for a server with an unusual version', async () => {
   expect([leader, standby].map(topicsOf)).toEqual([[], []]);
 });
 
+it('applies a "retain" that keeps more at once', async () => {
+  const { aws, leader } = await createCluster(keepLast(2));
+  await runDaemons([leader], 2.5 * HOUR_MS);
+  Object.assign(leader.cluster.destinations[0]!, keepLast(3));
+  await runDaemons([leader], 2 * HOUR_MS);
+  expect(timesOfDayIn(aws)).toEqual(['14:00', '15:00', '16:00']);
+});
+
 describe('a "retain" that keeps less', () => {
   const hourly = (count: number) => ({ retain: { ...KEEP_ALL, hourly: count } });
 
@@ -1112,7 +1165,9 @@ describe('a "retain" that keeps less', () => {
     await runDaemons([leader], 2.5 * HOUR_MS);
     Object.assign(leader.cluster.destinations[0]!, keepLast(1));
     Object.assign(standby.cluster.destinations[0]!, standbyRule);
-    await runDaemons([leader, standby], 2 * DAY_MS + 2 * HOUR_MS);
+    await runDaemons([leader, standby], 2 * DAY_MS);
+    expect(snapshotNamesIn(aws)).toHaveLength(3);
+    await runDaemons([leader, standby], 2 * HOUR_MS);
     expect(snapshotNamesIn(aws)).toHaveLength(count);
     expect([leader, standby].map(topicsOf)).toEqual([[], []]);
   });
@@ -1138,6 +1193,7 @@ describe('a clone', () => {
   it.each([
     { what: 'other nodes', changes: CLONE },
     { what: 'a lower raft index', changes: { node: 'clone', raft_index: 1, raft_servers: [] } },
+    { what: 'a lower raft term', changes: { node: 'clone', raft_term: 1, raft_servers: [] } },
   ])('with $what displaces no snapshot, and causes an alert when it alternates with the cluster', async ({
     changes,
   }) => {
@@ -1172,6 +1228,7 @@ describe('a clone', () => {
 
   it('causes no alert about a mass deletion after it was accepted, although it had more secrets', async () => {
     const { aws, leader, clock } = await createCluster();
+    leader.vault.archive = archiveWithSecrets(100);
     for (let hour = 0; hour < 2; hour++) {
       await runDaemons([leader], 70 * MINUTE_MS);
       addSnapshot(aws, clock.now(), { ...CLONE, records: { 'engine-of-the-clone': 100 } });
@@ -1185,6 +1242,10 @@ describe('a clone', () => {
     await clock.advance(3 * HOUR_MS);
     await stop();
     expect(topicsOf(leader)).toEqual([]);
+
+    leader.vault.archive = archiveWithSecrets(3);
+    await runDaemons([leader], HOUR_MS);
+    expect(topicsOf(leader)).toEqual(['mass_deletion']);
   });
 
   it('cannot make the leader skip its snapshots by being a little earlier', async () => {

@@ -237,7 +237,12 @@ describe('"recovered"', () => {
     await request('DELETE', 'kv/sys/healthcheck');
     const VAULT_TOKEN = await createToken(node, {}, 'path "kv/*" { capabilities = ["read", "list"] }');
     const denied = await fixture.call(argsOf(fixture, 'kv/sys/healthcheck', '--yes'), { VAULT_TOKEN });
-    expect(denied).toMatchObject({ code: 77, rows: [{ result: 'failed' }] });
+    expect(denied).toMatchObject({
+      code: 77,
+      rows: [{ result: 'failed' }],
+      problems: [{ code: 'vault_denied' }],
+    });
+    expect((await request('GET', 'kv/sys/healthcheck')).status).toBe(404);
     expect(resultsOf(await recover(fixture, 'kv/sys/healthcheck'))).toEqual([
       ['kv/sys/healthcheck', 'recovered'],
     ]);

@@ -101,21 +101,6 @@ describe('recover', () => {
     expect(await fixture.logged()).toMatch(/^ada reads secret\/gone, .* from raft_snapshot-\d+\.snap$/m);
   });
 
-  it('fails if Vault denies the write of a secret whose path contains sys/health', async () => {
-    const fixture = await createRecoveryFixture(node);
-    await node.write('old/sys/healthcheck', DB);
-    await fixture.take();
-    await remove('old/sys/healthcheck');
-    const token = await createToken(node, {}, 'path "old/*" { capabilities = ["read", "list"] }', 'read-old');
-
-    const args = ['recover', '--json', '--yes', '--config', fixture.config, 'old/sys/healthcheck'];
-    const result = await fixture.call(args, { VAULT_TOKEN: token });
-
-    expect(result.rows.map((row) => row.result)).not.toContain('recovered');
-    expect(result).toMatchObject({ code: 77, problems: [{ code: 'vault_denied' }] });
-    expect((await get('old/sys/healthcheck')).status).toBe(404);
-  });
-
   it('recovers everything in a secrets engine that was disabled and enabled again', async () => {
     const fixture = await createRecoveryFixture(node);
     const mount = async () => {

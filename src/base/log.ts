@@ -1,6 +1,7 @@
 // The log of the program. pino creates each line: it filters by level, adds the fields of child loggers,
 // serializes `err`, and masks secrets. The rest of this file turns pino's JSON into our documented text or
-// JSON format, and writes it to stderr.
+// JSON format, and writes it to stderr. Like pino-pretty, it parses each line for that, because secrets are
+// only masked in the JSON.
 
 import { type Logger, pino } from 'pino';
 import { type Fault, SnapshotError, toSnapshotError } from '../errors.ts';

@@ -53,6 +53,7 @@ export function simulatedDrivers(
     const definition: DriverDefinition<typeof keys> = {
       kind,
       block: `${kind}_storage`,
+      ...(kind === 'local' && { isLocal: true }),
       keys,
       location: ({ where }) => [where],
       open: async ({ where = '' }) => driverOf(where, accessTo(where)),

@@ -55,6 +55,7 @@ export function simulatedDrivers(
       block: `${kind}_storage`,
       ...(kind === 'local' && { isLocal: true }),
       keys,
+      ...(kind === 'local' && { isLocal: true, usesHostClock: true }),
       location: ({ where }) => [where],
       open: async ({ where = '' }) => driverOf(where, accessTo(where)),
     };

@@ -88,7 +88,7 @@ const EMPTY_LISTING = {
   leftovers: [],
   drills: [],
   catalogs: [],
-  holdFiles: [],
+  legacyPinFiles: [],
   denied: new Map(),
 };
 

@@ -72,8 +72,9 @@ export class RecoveryServer {
   }
 
   makeError(code: ErrorCode, fact: string, advice?: string): SnapshotError {
-    const name = this.address.startsWith('unix:') ? 'isolated server' : `vault: ${this.address}`;
-    return new SnapshotError(code, `${name}: ${fact}`, { advice });
+    const isIsolated = this.address.startsWith('unix:');
+    const location = isIsolated ? { subject: 'isolated server' } : { subject: 'vault', path: this.address };
+    return new SnapshotError(code, fact, { ...location, advice });
   }
 
   async call(call: Call): Promise<Fields> {

@@ -114,7 +114,7 @@ export async function findUnreadablePaths(
     }
     await server.call({ path, token }).catch((error: unknown) => {
       const { message } = toExpectedError(error, server.signal);
-      errors.push(new SnapshotError('check_failed', `${path}: cannot be read: ${message}`));
+      errors.push(new SnapshotError('check_failed', `cannot be read: ${message}`, { subject: path }));
     });
   }
   return errors;

@@ -167,7 +167,7 @@ function describeFailure(
   snapshot: Snapshot | undefined,
 ): Note {
   const error = toExpectedError(thrown, signal);
-  const destination = destinations.find(({ storage }) => error.message.startsWith(`${storage.name}: `));
+  const destination = destinations.find(({ storage }) => storage.name === error.subject);
   if (destination) return toDestinationNote(destination.storage.name, error);
   return toNote(snapshot?.name ?? 'drill', error);
 }

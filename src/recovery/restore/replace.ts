@@ -51,7 +51,8 @@ export async function createProofToken({ server, token }: RestoreTarget): Promis
     expiresAt: new Date(Date.now() + Math.min(...ttlsInSeconds) * 1000),
   };
   if ((await server.checkToken(proof.token)) === 'valid') return proof;
-  throw new SnapshotError('vault_denied', `${server.address}: a new token cannot look up itself`, {
+  throw new SnapshotError('vault_denied', 'a new token cannot look up itself', {
+    subject: server.address,
     advice:
       'allow "read" on auth/token/lookup-self in the policy "default": this shows whether the restore worked',
   });
@@ -139,7 +140,7 @@ async function awaitOldStateGone(
   };
   const timeoutError = () => {
     const fact = unsealer.isWaitingForOperator ? 'is sealed' : 'the restore timed out';
-    return new SnapshotError('restore_failed', `${address}: ${fact}`);
+    return new SnapshotError('restore_failed', fact, { subject: address });
   };
 
   try {
@@ -245,7 +246,8 @@ async function requireKvEngine(
 
 function explainUnchangedState({ server }: RestoreTarget, failure: SnapshotError | undefined): SnapshotError {
   const reason = failure?.message ?? 'it did not apply the snapshot';
-  return new SnapshotError('refused', `${server.address}: nothing was changed: ${reason}`, {
+  return new SnapshotError('refused', `nothing was changed: ${reason}`, {
+    subject: server.address,
     cause: failure,
     advice: failure ? adviseOnFailedUpload(failure) : "check the server's log, then run this again",
   });
@@ -269,7 +271,7 @@ function explainUnknownState(
 ): SnapshotError {
   const program = cluster.product === 'openbao' ? 'bao' : 'vault';
   return error.reworded({
-    message: `${error.message}; ${server.address} has either its old state or the restored one`,
+    fact: `${error.fact}; ${server.address} has either its old state or the restored one`,
     advice:
       `unseal it if it is sealed, then run "${program} token lookup -accessor ${accessor}": ` +
       'only the old state contains this token. If it is gone, run "vault-snapshotd snapshot" on the leader',

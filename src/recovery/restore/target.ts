@@ -217,7 +217,8 @@ export function describeOtherCluster(
   const claimedName = claim?.cluster_id === snapshotClusterId ? claim?.cluster_name : '';
   const source = formatCluster(claimedName, snapshotClusterId);
   const target = formatCluster(cluster.cluster_name, cluster.cluster_id);
-  return new SnapshotError('refused', `${name}: is from cluster ${source}, but this is ${target}`, {
+  return new SnapshotError('refused', `is from cluster ${source}, but this is ${target}`, {
+    subject: name,
     advice:
       'run "vault-snapshotd list" and choose a snapshot of this cluster. ' +
       'To clone the other cluster, bootstrap an empty server',

@@ -90,7 +90,8 @@ export async function isDataDeleted(directory: string): Promise<boolean> {
 }
 
 export function deletedDirectoryError(stateDirectory: string): SnapshotError {
-  return new SnapshotError('spool_failed', `${stateDirectory}: the isolated server's directory was deleted`, {
+  return new SnapshotError('spool_failed', "the isolated server's directory was deleted", {
+    subject: stateDirectory,
     advice: 'find out what deletes files there, then run this again',
   });
 }

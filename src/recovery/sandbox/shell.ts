@@ -56,7 +56,8 @@ export function requirePrograms(recovery: Recovery, command: readonly string[]):
   for (const name of ['setpriv', program]) {
     const paths = name.includes('/') ? [name] : directories.map((directory) => resolve(directory, name));
     if (providedPrograms.includes(name) || paths.some(isFile)) continue;
-    throw new SnapshotError('usage', `${name}: command not found`, {
+    throw new SnapshotError('usage', 'command not found', {
+      subject: name,
       advice: 'correct its name, or install it',
     });
   }

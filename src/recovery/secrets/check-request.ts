@@ -36,7 +36,8 @@ async function refuseApiPath(path: string, store: kv.SecretsEngine): Promise<voi
   const [, folder, rest] = /^((?:meta)?data\/)(.*)$/.exec(path.slice(mount.length)) ?? [];
   if (kind !== 'versioned' || !folder) return;
   if (await ignoreCodes(kv.isFolder(store, `${mount}${folder}`), 'vault_denied')) return;
-  throw new SnapshotError('usage', `${path}: leave out "${folder}"`, {
+  throw new SnapshotError('usage', `leave out "${folder}"`, {
+    subject: path,
     advice: `write ${mount}${rest}. If there was a folder with this name, add --before TIME`,
   });
 }

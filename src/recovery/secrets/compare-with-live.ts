@@ -7,7 +7,13 @@ import type { Fields } from '../../base/fields.ts';
 import { JsonObject, tryParse } from '../../base/schema.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { poll } from '../../base/time/clock.ts';
-import { SnapshotError, toExpectedError, toSnapshotError, tryOrUndefined } from '../../errors.ts';
+import {
+  formatMessage,
+  SnapshotError,
+  toExpectedError,
+  toSnapshotError,
+  tryOrUndefined,
+} from '../../errors.ts';
 import { unknownFormatError } from '../../snapshot/barrier/barrier.ts';
 import type { StoredSecret } from '../../snapshot/barrier/secret-reader.ts';
 import { isNestedDeeperThan } from '../../snapshot/record-fields.ts';
@@ -93,7 +99,7 @@ async function writeMetadata(store: kv.SecretsEngine, path: string, settings: Fi
     await readBack(path, () => kv.hasSettings(store, path, settings), signal);
   } catch (thrown) {
     const error = toSnapshotError(thrown);
-    const reason = error.message.replace(`${path}: `, '');
+    const reason = formatMessage(error, path);
     throw error.reworded({ message: `the value was recovered, but not its metadata: ${reason}` });
   }
 }
@@ -108,16 +114,16 @@ async function readBack(path: string, isEqual: () => Promise<boolean>, signal: A
   const check = async () => (await isEqual()) || undefined;
   const isConfirmed = await poll(check, READ_BACK, signal).catch((thrown: unknown) => {
     const error = toSnapshotError(thrown);
-    throw error.reworded({ message: `${path}: was written, but cannot be read back: ${error.message}` });
+    throw error.reworded({
+      subject: path,
+      message: `was written, but cannot be read back: ${error.message}`,
+    });
   });
   if (isConfirmed) return;
-  throw new SnapshotError(
-    'check_failed',
-    `${path}: was written, but Vault does not return what the snapshot has`,
-    {
-      advice: 'check its current state and whether another client writes to it, then run this again',
-    },
-  );
+  throw new SnapshotError('check_failed', 'was written, but Vault does not return what the snapshot has', {
+    subject: path,
+    advice: 'check its current state and whether another client writes to it, then run this again',
+  });
 }
 
 /**
@@ -143,7 +149,8 @@ async function compareKey(
     };
     return { path, state: 'missing', write };
   }
-  const otherKey = new SnapshotError('refused', `${path}: exists, but might be another key`, {
+  const otherKey = new SnapshotError('refused', 'exists, but might be another key', {
+    subject: path,
     advice: `recover the old key under another name: add --to ${toShellWord(`${path}-old`)}`,
   });
   return { path, state: otherKey };
@@ -161,7 +168,8 @@ function parseValue(
   { kind }: kv.SecretsEngine,
 ): Fields | undefined {
   if (isValueLost)
-    throw new SnapshotError('check_failed', `${path}: has no value in this snapshot, only metadata`, {
+    throw new SnapshotError('check_failed', 'has no value in this snapshot, only metadata', {
+      subject: path,
       advice: 'if you need it, look for an older value with --before TIME',
     });
   if (value === undefined) return undefined;
@@ -172,7 +180,8 @@ function parseValue(
   const fields = tryParse(JsonObject, json);
   if (fields === undefined) throw unknownFormatError(path);
   if (isNestedDeeperThan(fields, MAX_DEPTH))
-    throw new SnapshotError('refused', `${path}: is nested more than ${MAX_DEPTH} levels deep`, {
+    throw new SnapshotError('refused', `is nested more than ${MAX_DEPTH} levels deep`, {
+      subject: path,
       advice: 'if you need it, run "vault-snapshotd shell" and copy it from there',
     });
   return fields;

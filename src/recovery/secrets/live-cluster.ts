@@ -27,7 +27,7 @@ export async function existsForOperator(store: kv.SecretsEngine, path: string): 
   } catch (error) {
     if (!hasCode(error, 'vault_denied')) throw error;
     const advice = 'use a token that can read this path in Vault';
-    throw error.reworded({ message: `${path}: your token has no permission to read it`, advice });
+    throw error.reworded({ subject: path, message: 'your token has no permission to read it', advice });
   }
 }
 

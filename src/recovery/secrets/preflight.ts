@@ -45,7 +45,8 @@ export async function checkWritePermission(
     );
     return;
   }
-  throw new SnapshotError('vault_denied', `${targetPath}: your token has no permission to write it`, {
+  throw new SnapshotError('vault_denied', 'your token has no permission to write it', {
+    subject: targetPath,
     advice: `use a token with "${needed}" on ${apiPath}, or add --dry-run`,
   });
 }

@@ -27,12 +27,12 @@ export async function readSecrets(recovery: Recovery, verified: Snapshot, paths:
 
   for (const path of reader.folders)
     if (!reader.found.has(path))
-      throw new SnapshotError('usage', `${path}: is a folder`, { advice: `write ${path}/` });
+      throw new SnapshotError('usage', 'is a folder', { subject: path, advice: `write ${path}/` });
   for (const path of paths) {
     const { type = 'kv' } = reader.findEngine(path) ?? {};
     const advice = 'to recover it, first rename the new engine with "vault secrets move"';
     if (type !== 'kv')
-      throw new SnapshotError('refused', `${path}: is in use, but was a ${type} engine`, { advice });
+      throw new SnapshotError('refused', `is in use, but was a ${type} engine`, { subject: path, advice });
   }
 
   const secrets = await withoutUnlistable(reader.found, paths, recovery);
@@ -144,7 +144,8 @@ async function readAnyCopy(
 export function openAuthentic({ name, summary, kit }: Snapshot, keys: readonly Secret[]): Barrier {
   const barrier = openBarrier(summary, keys);
   if (kit || barrier.hasSealed(summary)) return barrier;
-  throw new SnapshotError('suspicious', `${name}: its checksums and secrets are from different clusters`, {
+  throw new SnapshotError('suspicious', 'its checksums and secrets are from different clusters', {
+    subject: name,
     advice: 'use another snapshot with --before TIME, and find out who can write to the destination',
   });
 }

@@ -54,7 +54,8 @@ export async function requireAccess({ server, ask, namespace }: LiveCluster): Pr
     const lookup = ask({ path: 'auth/token/lookup-self', namespace: lookupNamespace });
     if (await ignoreCodes(lookup, 'vault_denied')) return;
   }
-  throw new SnapshotError('vault_denied', `${server.address}: your token is invalid`, {
+  throw new SnapshotError('vault_denied', 'your token is invalid', {
+    subject: server.address,
     advice: 'log in with "vault login", or set VAULT_TOKEN',
   });
 }

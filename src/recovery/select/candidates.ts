@@ -198,7 +198,8 @@ async function findRecent(
   if (usable.length === 0 && !signatures)
     usable = snapshots.filter((snapshot) => isFromOtherTool(snapshot) && new Date(snapshot.taken_at) < end);
   if (usable.length === 0)
-    throw new SnapshotError('not_found', `${storage.name}: ${latest.name}: ${latest.why ?? latest.state}`, {
+    throw new SnapshotError('not_found', `${latest.name}: ${latest.why ?? latest.state}`, {
+      subject: storage.name,
       advice: 'run "vault-snapshotd list", then choose another snapshot with --snapshot',
     });
 
@@ -314,10 +315,11 @@ async function readManifestFile(path: string, signatures: Signatures | undefined
 
 function rethrowWithPath(path: string): (error: unknown) => never {
   return (error) => {
-    if (error instanceof SnapshotError) throw error.reworded({ message: `${path}: ${error.message}` });
+    if (error instanceof SnapshotError) throw error.about(path);
     if (!isFileSystemError(error)) throw error;
     const code = error.code === 'ENOENT' ? 'not_found' : 'storage_failed';
-    throw new SnapshotError(code, `${path}: ${reasonOf(error)}`, {
+    throw new SnapshotError(code, reasonOf(error), {
+      subject: path,
       cause: error,
       advice: 'check that the file exists and is readable, and that its disk is healthy',
     });

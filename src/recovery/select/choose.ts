@@ -15,7 +15,7 @@
 // - `missing-copies.ts` selects the snapshots that the `copy` command copies to a destination.
 
 import { formatTime } from '../../base/units.ts';
-import { hasCode, ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
+import { formatMessage, hasCode, ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
 import { type ArchiveSummary, verifyArchive } from '../../snapshot/archive/archive.ts';
 import type { EmergencyKit } from '../../snapshot/barrier/emergency-kit.ts';
 import type { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
@@ -289,10 +289,10 @@ function explainFault(
   fault: SnapshotError,
   { name, destination }: Pick<Candidate, 'name' | 'destination'>,
 ): SnapshotError {
-  const prefix = destination ? `${destination.storage.name}: ` : '';
-  const message = `${prefix}${name}: ${fault.message.replace(prefix, '')}`;
-  if (!isDamage(fault)) return fault.reworded({ message });
-  return fault.reworded({ message, advice: 'use another copy, or an older snapshot with --before TIME' });
+  const location = destination ? { subject: destination.storage.name, path: name } : { subject: name };
+  const located = fault.reworded({ ...location, message: formatMessage(fault, location.subject) });
+  if (!isDamage(fault)) return located;
+  return located.reworded({ advice: 'use another copy, or an older snapshot with --before TIME' });
 }
 
 /**

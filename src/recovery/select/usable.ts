@@ -56,7 +56,10 @@ function describeSkipped(snapshot: ListedSnapshot, now: Date): SkippedSnapshot {
   });
   const withError = (code: ErrorCode, reason: string, advice?: string): SkippedSnapshot => {
     const skipped = withoutError(reason);
-    return { ...skipped, error: new SnapshotError(code, skipped.message, { advice }) };
+    return {
+      ...skipped,
+      error: new SnapshotError(code, reason, { subject: snapshot.destinationName, path: name, advice }),
+    };
   };
 
   if (isInFuture(snapshot, now))

@@ -52,7 +52,8 @@ export function findSignOfReplay(
   const predecessors = findPredecessors(listed, takenAt);
   const replayError = (fact: string, harmlessCause: string, alternative: ListedSnapshot | undefined) => {
     const otherwise = alternative ? `. Otherwise, add --snapshot ${alternative.name}` : '';
-    return new SnapshotError('refused', `${name}: might be an old snapshot under a new name: ${fact}`, {
+    return new SnapshotError('refused', `might be an old snapshot under a new name: ${fact}`, {
+      subject: name,
       advice: `add --snapshot ${name} if ${harmlessCause}${otherwise}`,
     });
   };
@@ -113,7 +114,8 @@ export function findSignOfClone(
     return `add --snapshot ${chosen} (from ${host})`;
   };
   const fact = describeBreak(firstBreak);
-  return new SnapshotError('refused', `${name}: might be from a clone of this cluster: ${fact}`, {
+  return new SnapshotError('refused', `might be from a clone of this cluster: ${fact}`, {
+    subject: name,
     advice:
       'choose a snapshot from a host of this cluster. ' +
       `For the data from before that change, ${addSnapshot(firstBreak.previous.name)}. ` +
@@ -139,7 +141,8 @@ export function findForgedSums(
     return undefined;
   }
   const fact = 'might be an old snapshot that was changed: its checksums are not from Vault';
-  return new SnapshotError('refused', `${name}: ${fact}`, {
+  return new SnapshotError('refused', fact, {
+    subject: name,
     advice:
       'use an earlier snapshot with --before TIME, and find out who can write to the destination. ' +
       `To use this one anyway, add --snapshot ${name}`,

@@ -37,14 +37,11 @@ export async function requireRawAccess(live: LiveCluster, path: string): Promise
   // wait briefly before throwing: if this leader has stepped down by then, the caller retries with the new
   // leader.
   await poll(async () => (await hasSteppedDown(server)) || undefined, STEP_DOWN_POLL, server.signal);
-  throw new SnapshotError(
-    'refused',
-    `${path}: needs sys/raw, which is disabled on the leader, ${server.address}`,
-    {
-      advice:
-        'set "raw_storage_endpoint = true" on the standbys, then run "vault operator step-down": see docs/recover.md',
-    },
-  );
+  throw new SnapshotError('refused', `needs sys/raw, which is disabled on the leader, ${server.address}`, {
+    subject: path,
+    advice:
+      'set "raw_storage_endpoint = true" on the standbys, then run "vault operator step-down": see docs/recover.md',
+  });
 }
 
 async function requirePermissions(
@@ -59,7 +56,8 @@ async function requirePermissions(
   }
   if (lacking.length === 0) return;
   const list = lacking.map(([path, capabilities]) => `${capabilities.join(', ')} on ${path}`).join('; ');
-  throw new SnapshotError('vault_denied', `${engine}: is not enabled, and your token cannot recover it`, {
+  throw new SnapshotError('vault_denied', 'is not enabled, and your token cannot recover it', {
+    subject: engine,
     advice: `check the path, then use a root token, or allow yours: ${list}`,
   });
 }

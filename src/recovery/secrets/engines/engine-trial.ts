@@ -109,7 +109,7 @@ async function rehearseEngine(trial: LiveCluster, live: LiveCluster, engine: Eng
     );
   } catch (thrown) {
     const error = toExpectedError(thrown, trial.server.signal);
-    throw new SnapshotError('refused', `${path}: ${error.message}`, { advice });
+    throw new SnapshotError('refused', error.message, { subject: path, advice });
   }
 }
 

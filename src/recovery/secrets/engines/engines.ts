@@ -42,7 +42,7 @@ export async function mightBeDisabledEngine(
 ): Promise<boolean> {
   if (!path.endsWith('/')) return false;
   const refuse = (fact: string, advice: string) =>
-    new SnapshotError('refused', `${path}: ${fact}`, { advice });
+    new SnapshotError('refused', fact, { subject: path, advice });
   if (BUILT_IN_PATHS.includes(path))
     throw refuse('is built in', 'to roll it back, run "vault-snapshotd restore"');
 
@@ -204,7 +204,7 @@ async function searchForEngine(
 
 function insideEngineError(path: string, engine: string): SnapshotError {
   const advice = `recover all of it with "vault-snapshotd recover ${engine}"`;
-  return new SnapshotError('refused', `${path}: is inside the disabled engine ${engine}`, { advice });
+  return new SnapshotError('refused', `is inside the disabled engine ${engine}`, { subject: path, advice });
 }
 
 function describeNotFound(subject: string, seenPaths: ReadonlySet<string>): Caveat {

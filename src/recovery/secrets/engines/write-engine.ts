@@ -3,7 +3,7 @@
 // engines need `write-records.ts`.
 
 import { inParallel } from '../../../base/async/parallel.ts';
-import { ignoreCodes, SnapshotError, toSnapshotError } from '../../../errors.ts';
+import { formatMessage, ignoreCodes, SnapshotError, toSnapshotError } from '../../../errors.ts';
 import * as kv from '../../../vault/kv.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Caveat, Difference } from '../difference.ts';
@@ -31,7 +31,7 @@ export async function writeEngine(live: LiveCluster, { path, mount, secrets, sna
   } catch (thrown) {
     const error = toSnapshotError(thrown);
     const advice = `resolve the cause, then run "vault-snapshotd recover ${folder}" to continue`;
-    throw error.reworded({ message: `${path}: incomplete: ${error.message}`, advice });
+    throw error.reworded({ subject: path, message: `incomplete: ${error.message}`, advice });
   }
 }
 
@@ -52,6 +52,6 @@ function describeSkipped({ path, state }: Difference): readonly Caveat[] {
   return [{ subject: path, code: 'refused', message, fix: 'check its current value' }];
 }
 
-export function toSkippedCaveat(subject: string, { message, advice }: SnapshotError): Caveat {
-  return { subject, code: 'refused', message: message.replace(`${subject}: `, ''), fix: advice };
+export function toSkippedCaveat(subject: string, error: SnapshotError): Caveat {
+  return { subject, code: 'refused', message: formatMessage(error, subject), fix: error.advice };
 }

@@ -53,9 +53,9 @@ export class KeyHistory {
 export function describeReplacedKey(path: string, takenAt: Date): Difference {
   const before = new Date(takenAt.getTime() + 1).toISOString();
   const command = `vault-snapshotd recover ${toShellWord(path)} --before ${before} --to ${toShellWord(`${path}-old`)}`;
-  const message = `${path}: was created again after ${formatTime(takenAt)}, so Vault lacks the old key`;
+  const fact = `was created again after ${formatTime(takenAt)}, so Vault lacks the old key`;
   const advice = `recover the old key under another name: ${command}`;
-  return { path, state: new SnapshotError('refused', message, { advice }), takenAt };
+  return { path, state: new SnapshotError('refused', fact, { subject: path, advice }), takenAt };
 }
 
 export async function findKeyRequests(live: LiveCluster, requests: readonly RecoveryRequest[]) {

@@ -1,5 +1,4 @@
-// The canary is an optional secret in Vault's KV engine that the leader's daemon writes before each snapshot.
-// It has two purposes. After a restore, its value proves that the server has the data of exactly this
+// The canary has two purposes. After a restore, its value proves that the server has the data of exactly this
 // snapshot. And it shows the standbys that the leader's daemon is alive, even if snapshots are only stored on
 // the leader's disk.
 //

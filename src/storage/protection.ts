@@ -3,8 +3,7 @@
 // ignore it, so a successful upload proves nothing.
 //
 // A driver for a bucket therefore has a `BucketProtection`, which asks the service about a stored object.
-// `findMissingSafeguard()` uses it for each new snapshot. The `check` command uses it on small test objects,
-// which are called *probes*.
+// `findMissingSafeguard()` uses it for each new snapshot. The `check` command uses it on probes.
 
 import type { ObjectKey } from '../base/object-key.ts';
 import { formatTime, MINUTE_MS } from '../base/units.ts';
@@ -227,6 +226,6 @@ export function compareClass({ value }: Safeguard, reported: string | undefined,
   if (reported.toUpperCase() === standard.toUpperCase())
     return { state: 'missing', detail: `this service has ignored the storage class, and uses ${reported}` };
   // Another class does not prove that the setting was ignored. Some services have several names for a class,
-  // and a lifecycle rule might have moved a test object from an earlier `check`.
+  // and a lifecycle rule might have moved a probe from an earlier `check`.
   return { state: 'unknown', detail: `this service reports another storage class, ${reported}` };
 }

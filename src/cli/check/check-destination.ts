@@ -1,7 +1,7 @@
 // This folder has the larger parts of the `check` command. This file tests one destination: it writes, lists,
-// reads and deletes a small object, the *probe*. It returns one line, a *proof*, for each property of the
-// destination, such as access or an object lock. `check-secret-stores.ts` tests the secret stores that the
-// configuration refers to.
+// reads and deletes a probe. It returns one line, a *proof*, for each property of the destination, such as
+// access or an object lock. `check-secret-stores.ts` tests the secret stores that the configuration refers
+// to.
 
 import { bestEffort, withTimeout } from '../../base/async/timeout.ts';
 import { requireSpace } from '../../base/file-system.ts';

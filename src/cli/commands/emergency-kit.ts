@@ -18,8 +18,8 @@ import { withRecovery } from '../recovery/recovery.ts';
 import type { Result } from '../result.ts';
 
 /**
- * Makes an emergency kit: a file with which the recovery keys open snapshots without the KMS. The kit is only
- * saved after a drill has opened a snapshot with it. The cluster is not changed.
+ * Makes an emergency kit. The kit is only saved after a drill has opened a snapshot with it. The cluster is
+ * not changed.
  */
 export async function run(context: CommandContext): Promise<Result> {
   const [file = ''] = context.args;

@@ -1,6 +1,5 @@
 // Stores a snapshot at one destination: uploads it with retries, checks its object lock and encryption key,
-// and updates the alias. The alias (`latest_alias`) is an optional extra copy of the latest snapshot under a
-// fixed name.
+// and updates the alias.
 
 import type { RetryOptions } from '../../base/async/retry.ts';
 import { anySignal } from '../../base/async/timeout.ts';
@@ -161,8 +160,8 @@ function isFitForAlias({ suspicious, reason }: Manifest): boolean {
 }
 
 /**
- * Stores an extra copy of the snapshot under the name in the setting `latest_alias`, if that is set. It
- * returns an error instead of throwing it, even after a stop, because the snapshot itself is already stored.
+ * Updates the alias, if `latest_alias` is set. It returns an error instead of throwing it, even after a stop,
+ * because the snapshot itself is already stored.
  */
 async function updateAlias(
   run: SnapshotRun,

@@ -84,8 +84,8 @@ function estimateSnapshotSize({ destinations }: ClusterState): number {
 }
 
 /**
- * Writes a small test file to a destination whose last upload failed with a permanent error. Returns the
- * error if the destination still refuses writes. That spares Vault from sending a whole snapshot for nothing.
+ * Writes a probe to a destination whose last upload failed with a permanent error. Returns the error if the
+ * destination still refuses writes. That spares Vault from sending a whole snapshot for nothing.
  */
 async function findRefusal(
   destination: Destination,

@@ -1,6 +1,5 @@
-// Applies retention at a destination. The catalog is the file there that lists the snapshots that must exist.
-// Retention first stores the next catalog, and then deletes the snapshots that are no longer in it. That way,
-// no node mistakes them for missing.
+// Applies retention at a destination. Retention first stores the next catalog, and then deletes the snapshots
+// that are no longer in it. That way, no node mistakes them for missing.
 //
 // There are two exceptions to this order. At a full destination, the snapshots are deleted first. And a node
 // that cannot read the catalog does not store a new catalog, and only deletes snapshots that it has stored
@@ -62,7 +61,8 @@ export function retentionJob(cluster: Cluster): Job {
           const fields = { event: 'retention_paused', reason, advice };
           log.warn(fields, 'retention is paused until this is resolved');
           // A clone of the cluster and an invalid `frequency` setting already cause separate alerts. The
-          // other reasons for a pause have the code `refused`. Fail the job then, so that they cause one, too.
+          // other reasons for a pause have the code `refused`. Fail the job then, so that they cause one,
+          // too.
           if (pauseReason.code === 'refused') throw pauseReason;
         }
         const remainingMs = Date.parse(due_at) - clock.now().getTime();

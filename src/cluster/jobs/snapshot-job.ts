@@ -81,9 +81,9 @@ function stillUploadingError(destination: string): SnapshotError {
 }
 
 /**
- * Takes one snapshot and stores it at the destinations. Vault writes it to the spool, a temporary file, as
- * fast as it can. The verifier and each upload read the growing file at their own pace, and no upload
- * completes before the snapshot is verified.
+ * Takes one snapshot and stores it at the destinations. Vault writes it to the spool as fast as it can. The
+ * verifier and each upload read the growing file at their own pace, and no upload completes before the
+ * snapshot is verified.
  *
  * Rejects if Vault provides no valid snapshot. Failures at destinations are reported right away, and are part
  * of the result.

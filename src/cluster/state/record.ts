@@ -1,6 +1,5 @@
 // Pure functions that record an event in the state: an upload, a listing, a new catalog, or the start and end
-// of a run. Each returns a new state. The catalog is the file at a destination that lists the snapshots that
-// must be there, and a node's memory is its own copy of that list.
+// of a run. Each returns a new state.
 
 import { isRecord } from '../../base/fields.ts';
 import type { Catalog } from '../../catalog/catalog.ts';
@@ -141,7 +140,8 @@ export function applyListing(
     // leader stores snapshots, and it reports such failures itself.
     alias_failure: role === 'standby' ? undefined : destination.alias_failure,
     protection_failure: role === 'standby' ? undefined : destination.protection_failure,
-    // A listing that began during an outage can succeed with a retry, so only its end shows that the outage is over.
+    // A listing that began during an outage can succeed with a retry, so only its end shows that the outage
+    // is over.
     reachable_since: destination.failure ? now.toISOString() : (destination.reachable_since ?? listed_at),
     last_drill: latestDrill(drills),
     // Keep listing while snapshots are missing or damaged, because an operator might copy them back at any

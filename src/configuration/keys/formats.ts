@@ -310,8 +310,7 @@ export const FORMATS = {
   } satisfies Format<string>,
   name: stringMatching('a name of letters, digits, ".", "_" and "-"', /^\w[\w.-]*$/),
   alias: {
-    // The alias is an extra copy of the latest snapshot. It must not be named like a regular snapshot, or
-    // retention could delete it.
+    // The alias must not be named like a regular snapshot, or retention could delete it.
     ...stringMatching(
       'a file name such as "latest.snap" that does not begin with "raft_snapshot-"',
       /^(?!raft_snapshot-)\w[\w.-]{0,100}\.snap$/,

@@ -2,8 +2,8 @@
 // server ourselves, so that the next run can continue if a bootstrap is killed.
 //
 // A server only accepts a snapshot after it was initialized, which creates an empty, temporary cluster. The
-// progress file is created as an empty file right before the initialization. Afterwards, the root token and the keys
-// of the temporary cluster are written to the progress file, one per line.
+// file is created empty right before the initialization. Afterwards, the root token and the keys of the
+// temporary cluster are written to it, one per line.
 
 import { hash } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';

@@ -1,6 +1,5 @@
-// Checks the contents of a restored snapshot: the canary, configured paths, and all mounts. The canary is a
-// secret that the daemon updates right before each snapshot. If the restored value matches the one in the
-// manifest, the snapshot has the latest writes and can be decrypted.
+// Checks the contents of a restored snapshot: the canary, configured paths, and all mounts. If the restored
+// canary matches the one in the manifest, the snapshot has the latest writes and can be decrypted.
 
 import * as v from 'valibot';
 import type { Note } from '../../base/note.ts';

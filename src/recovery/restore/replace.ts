@@ -3,8 +3,8 @@
 // status can come from a proxy, and a connection can break after the last byte.
 //
 // Two things show the cluster's state. The "proof token" is created right before the upload, so no snapshot
-// contains it: once the cluster rejects it, the old state is gone. The canary is a secret that the daemon
-// writes before each snapshot: its value shows which snapshot the cluster has now.
+// contains it: once the cluster rejects it, the old state is gone. The canary shows which snapshot the
+// cluster has now.
 
 import { Secret } from '../../base/secret.ts';
 import { pause, systemClock, trackDuration } from '../../base/time/clock.ts';

@@ -1,7 +1,6 @@
 // This folder decides which stored snapshot a recovery uses, and reads it. Start with `withSnapshot` in this
 // file. A snapshot can have a *copy* at each destination, and each copy that a recovery can try is a
-// *candidate*. The first candidate that passes verification is used. It is kept in the *spool*, a temporary
-// file. A *manifest* is the JSON file that the daemon stores with each snapshot to describe it.
+// *candidate*. The first candidate that passes verification is used. It is kept in the spool.
 //
 // Two things must stay true. Newer snapshots are never skipped silently. And a snapshot that might be an old
 // snapshot that an attacker has stored under a new name is only used after a confirmation.
@@ -10,8 +9,8 @@
 //   skipped.
 // - `warning-signs.ts` detects a snapshot that might be forged, or from a clone of the cluster.
 // - `proven-damage.ts` decides whether an unattended recovery can fall back to an older snapshot.
-// - `newer-elsewhere.ts` and `unseen-leader.ts` detect that another node might have a more recent snapshot. They
-//   use `live-canary.ts` and `on-schedule.ts`.
+// - `newer-elsewhere.ts` and `unseen-leader.ts` detect that another node might have a more recent snapshot.
+//   They use `live-canary.ts` and `on-schedule.ts`.
 // - `missing-copies.ts` selects the snapshots that the `copy` command copies to a destination.
 
 import { formatTime } from '../../base/units.ts';

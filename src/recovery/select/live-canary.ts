@@ -1,5 +1,5 @@
-// Reads the canary of the running cluster. The canary is a KV secret that the daemon writes with each
-// snapshot, so it shows which snapshot was restored. A second secret next to it names the latest snapshot.
+// Reads the canary of the running cluster, which shows which snapshot was restored. A second secret next to
+// it names the latest snapshot.
 
 import { bestEffort } from '../../base/async/timeout.ts';
 import { NO_LOG } from '../../base/log.ts';

@@ -1,7 +1,7 @@
 // Decides which snapshots a destination lacks, for the commands `copy` and `list`. No recovery uses this
-// file. Each destination has a *catalog*, the list of the snapshots that must be there. A missing snapshot
-// that is in the catalog is always copied back. Any other snapshot has to meet three conditions: it fits the
-// destination's schedule, retention would keep it, and it would not have expired there.
+// file. A missing snapshot that is in the catalog is always copied back. Any other snapshot has to meet three
+// conditions: it fits the destination's schedule, retention would keep it, and it would not have expired
+// there.
 
 import { isDeepStrictEqual } from 'node:util';
 import { intervalMs } from '../../base/time/schedule.ts';

@@ -92,10 +92,9 @@ function findPredecessors(listed: readonly ListedSnapshot[], takenAt: Date): rea
 }
 
 /**
- * Detects that the snapshot might be from a clone of the cluster. The sign is a *break* in the preceding
- * two days: a snapshot that does not continue the history of its predecessor, for example because its raft
- * index is lower. A single break is enough, because the clone might have taken all snapshots since the
- * break. Signatures do not help here, because a clone has the same signing key.
+ * Detects that the snapshot might be from a clone of the cluster. The sign is a break in the preceding two
+ * days. A single break is enough, because the clone might have taken all snapshots since the break.
+ * Signatures do not help here, because a clone has the same signing key.
  */
 export function findSignOfClone(
   { name, takenAt }: { readonly name: string; readonly takenAt: Date },

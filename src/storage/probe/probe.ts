@@ -38,7 +38,7 @@ interface ProbeOptions {
 
 export interface ProbeResult {
   readonly location: string;
-  /** The credentials cannot list, read or delete. The test object is then still there. */
+  /** The credentials cannot list, read or delete. The probe is then still there. */
   readonly isWriteOnly: boolean;
   readonly listError: SnapshotError | undefined;
   /** The error of the deletion, if the credentials lack the permission for it. */
@@ -49,9 +49,9 @@ export interface ProbeResult {
   readonly isLocked: boolean;
   /** The object went directly to an archive tier, so it was not read. */
   readonly isCold: boolean;
-  /** The test object cannot be deleted and has the name `KEPT_PROBE_NAME`, so later tests reuse it. */
+  /** The probe cannot be deleted and has the name `KEPT_PROBE_NAME`, so later tests reuse it. */
   readonly isKept: boolean;
-  /** The test object was not written now, but by an earlier test. */
+  /** The probe was not written now, but by an earlier test. */
   readonly isReused: boolean;
   /**
    * The object's version was deleted, and not only hidden. This shows that the credentials can delete
@@ -78,8 +78,8 @@ interface AccessSteps {
 }
 
 /**
- * Writes, reads, lists and deletes a test object to detect missing permissions. Only the permission to write
- * is required. The caller decides whether the others are needed.
+ * Writes, reads, lists and deletes a probe to detect missing permissions. Only the permission to write is
+ * required. The caller decides whether the others are needed.
  */
 export async function probe(
   target: ProbeTarget,

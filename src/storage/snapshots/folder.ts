@@ -1,12 +1,12 @@
 // This folder knows the files that a cluster has at a destination. The snapshots are directly below the
-// cluster's prefix. Below `manifests/`, each snapshot has a *manifest*, which describes it and shows that it
-// was verified. A snapshot also gets a *damage marker* there if a later verification fails. The records of
-// restore drills are in the same place.
+// cluster's prefix. Below `manifests/`, each snapshot has a manifest, which shows that it was verified. A
+// snapshot also gets a damage marker there if a later verification fails. The records of restore drills are
+// in the same place.
 //
 // - This file names the files of a snapshot, and reads its manifest.
 // - `store-snapshot.ts` stores a snapshot with its manifest, and `copy.ts` copies both to another
 //   destination.
-// - `alias.ts` keeps an extra copy of the latest snapshot under a fixed name.
+// - `alias.ts` updates the alias.
 // - `markers.ts` has the fields of damage markers and drill records, and `results.ts` stores and reads them.
 // - `signed-files.ts` signs the small files, and checks their signatures.
 

@@ -1,6 +1,5 @@
-// The fields of two kinds of small files next to the manifests: a *damage marker* says that a snapshot has failed a
-// verification, and a *drill record* documents a restore drill. They are signed if there is a signing key.
-// Otherwise, an attacker could mark intact snapshots as damaged.
+// The fields of damage markers and drill records, which are stored next to the manifests. They are signed if
+// there is a signing key. Otherwise, an attacker could mark intact snapshots as damaged.
 
 import * as v from 'valibot';
 import { Count, type Parsed, Timestamp } from '../../base/schema.ts';

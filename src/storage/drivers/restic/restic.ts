@@ -281,8 +281,8 @@ function fileNameOf(key: ObjectKey): string {
 }
 
 /**
- * Reads the source to its end, and copies it to `spool`, a temporary local file, if there is one. Returns the
- * data if it has at most `maxBytes`. Returns undefined if the data is larger, and always if `maxBytes` is 0.
+ * Reads the source to its end, and copies it to `spool`, if there is one. Returns the data if it has at most
+ * `maxBytes`. Returns undefined if the data is larger, and always if `maxBytes` is 0.
  */
 async function consumeSource(
   source: AsyncIterable<Buffer>,

@@ -441,7 +441,7 @@ export class Uploader {
   ): Promise<'header rejected' | 'false conflict'> {
     const claimsObjectExists = s3StatusOf(error) === 412;
     if (!claimsObjectExists && !mightRejectHeader(error)) throw error;
-    // The `check` command overwrites its test object on purpose, to see whether the service refuses. Skip the
+    // The `check` command overwrites its probe on purpose, to see whether the service refuses. Skip the
     // lookup, because its `storage_exists` would look like a refusal by the service.
     if (skipsExistenceCheck && isNotImplemented(error)) return 'header rejected';
 
@@ -449,11 +449,11 @@ export class Uploader {
     if (existence === 'exists') throw existsError();
     if (!claimsObjectExists) return 'header rejected';
 
-    // Some services respond with 412 to every `If-None-Match`, even if the object does not exist. Without read
-    // permission, we cannot tell that from a real conflict.
+    // Some services respond with 412 to every `If-None-Match`, even if the object does not exist. Without
+    // read permission, we cannot tell that from a real conflict.
     if (existence === 'unknown') throw error;
     // For the `check` command, a missing object does not prove that the conflict was false. Concurrent checks
-    // keep writing and deleting a test object with the same name.
+    // keep writing and deleting a probe with the same name.
     if (skipsExistenceCheck) throw error;
     return 'false conflict';
   }

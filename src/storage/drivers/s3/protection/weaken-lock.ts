@@ -26,8 +26,8 @@ const REFUSALS = [
 ];
 
 /**
- * Tries to remove the lock of a test object, and then to shorten it. Resolves with true if either has worked,
- * and with false if the service has refused or ignored both. Rejects after any other error.
+ * Tries to remove the lock of a probe, and then to shorten it. Resolves with true if either has worked, and
+ * with false if the service has refused or ignored both. Rejects after any other error.
  */
 export async function tryToWeakenLock(
   { bucket, readHead }: LockAccess,

@@ -4,7 +4,7 @@
 import type { Secret } from '../../base/secret.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
 import { tryOrUndefined } from '../../errors.ts';
-import type { Snapshot } from '../../recovery/select/choose.ts';
+import type { SealedSnapshot } from '../../recovery/recovery.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../../snapshot/archive/archive-contents.ts';
 import {
   decodeUnsealKey,
@@ -23,7 +23,7 @@ import { splitIntoKeys } from './read-keys.ts';
  */
 export async function askForKeys(
   known: UnsealKeys,
-  [firstSnapshot, ...otherSnapshots]: readonly [Snapshot, ...Snapshot[]],
+  [firstSnapshot, ...otherSnapshots]: readonly [SealedSnapshot, ...SealedSnapshot[]],
   keySetCount: number,
   context: CommandContext,
 ): Promise<UnsealKeys> {
@@ -39,7 +39,8 @@ export async function askForKeys(
 
   // If the typed keys open the first snapshot but not a further snapshot, the cluster was rekeyed in between.
   // Ask for the further snapshot's keys, too.
-  const canOpen = ({ summary }: Snapshot) => tryOrUndefined(() => openBarrier(summary, keys)) !== undefined;
+  const canOpen = ({ summary }: SealedSnapshot) =>
+    tryOrUndefined(() => openBarrier(summary, keys)) !== undefined;
   for (const snapshot of otherSnapshots) {
     if (snapshot.seal?.type !== 'shamir' || !canOpen(firstSnapshot) || canOpen(snapshot)) continue;
     print(`${snapshot.name} needs other keys`);

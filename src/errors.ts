@@ -236,10 +236,11 @@ export function cli(command: string): Advice {
   return [{ command }];
 }
 
+/** A line break in the template stands for a space. */
 export function advise(words: TemplateStringsArray, ...values: readonly (Advice | number)[]): Advice {
   const pieces = words.flatMap((word, index) => {
     const value = values[index] ?? '';
-    return [word, ...(typeof value === 'object' ? value : [String(value)])];
+    return [word.replace(/\n */g, ' '), ...(typeof value === 'object' ? value : [String(value)])];
   });
   const isPlain = pieces.every((piece) => typeof piece === 'string');
   return isPlain ? pieces.join('') : pieces.filter((piece) => piece !== '');
@@ -262,12 +263,11 @@ export interface MessageParts {
   readonly fact: string;
 }
 
-/** Returns "subject: path: fact", without the subject or the path if the reader already `knows` it. */
-export function formatMessage(
-  { subject, path, fact }: MessageParts,
-  ...knows: readonly (string | undefined)[]
-): string {
-  return [...[subject, path].filter((part) => part && !knows.includes(part)), fact].join(': ');
+/** Returns "subject: path: fact", without the subject or the path if the reader already knows it. */
+export function formatMessage(parts: MessageParts, knownSubject?: string, knownPath?: string): string {
+  const { subject, path, fact } = parts;
+  const location = [subject !== knownSubject && subject, path !== knownPath && path].filter(Boolean);
+  return [...location, fact].join(': ');
 }
 
 export interface ErrorParts extends MessageParts {
@@ -284,7 +284,7 @@ export class SnapshotError extends Error {
   /** How long the server has asked us to wait with a `Retry-After` header, or 0 if it has not. */
   readonly retryAfterMs: number;
   readonly trace?: StackTrace;
-  readonly #ownAdvice: Advice | undefined;
+  readonly #advice: Advice;
 
   constructor(
     code: ErrorCode,
@@ -305,8 +305,8 @@ export class SnapshotError extends Error {
     this.subject = subject;
     this.path = path;
     this.fact = fact;
-    this.#ownAdvice = options.advice;
-    this.advice = formatAdvice(this.parts.advice);
+    this.#advice = options.advice ?? ERROR_CODES[code].advice;
+    this.advice = formatAdvice(this.#advice);
     this.retryAfterMs = options.retryAfterMs ?? 0;
     if (options.trace) this.trace = options.trace;
   }
@@ -319,13 +319,11 @@ export class SnapshotError extends Error {
 
   get parts(): ErrorParts {
     const { subject, path, fact } = this;
-    const advice = this.#ownAdvice ?? ERROR_CODES[this.code].advice;
-    return { ...(subject && { subject }), ...(path && { path }), fact, advice };
+    return { ...(subject && { subject }), ...(path && { path }), fact, advice: this.#advice };
   }
 
-  /** Whether this error was created without advice, so that it has the default advice of its code. */
   get hasDefaultAdvice(): boolean {
-    return this.#ownAdvice === undefined;
+    return this.#advice === ERROR_CODES[this.code].advice;
   }
 
   get exitCode(): number {
@@ -340,7 +338,7 @@ export class SnapshotError extends Error {
   reworded({ message, ...wording }: Partial<ErrorParts> & { readonly message?: string }): SnapshotError {
     const parts: MessageParts = message === undefined ? this : { fact: message };
     const { subject = parts.subject, path = parts.path, fact = parts.fact } = wording;
-    const { advice = this.#ownAdvice } = wording;
+    const { advice = this.#advice } = wording;
     const { code, cause, retryAfterMs, trace } = this;
     return new SnapshotError(code, fact, { subject, path, cause, advice, retryAfterMs, trace });
   }
@@ -409,6 +407,7 @@ export function toFault({ code, message, advice, parts, trace }: Fault): Fault {
 
 export function partsOf({ code, message, advice, parts }: Fault): ErrorParts {
   if (parts) return parts;
+  // Of a finished sentence, only the default advice of the code can be recognized.
   const usual = meaningOf(code).advice;
   return { fact: message, advice: advice === formatAdvice(usual) ? usual : advice };
 }

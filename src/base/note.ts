@@ -1,4 +1,4 @@
-import type { ErrorCode, Fault, StackTrace } from '../errors.ts';
+import { type ErrorCode, type Fault, formatMessage, partsOf, type StackTrace } from '../errors.ts';
 
 /**
  * An error or a warning that does not end a command. The command prints it with its result. The field names
@@ -21,14 +21,11 @@ export interface Note {
   readonly stack?: StackTrace;
 }
 
-/**
- * Turns an error into a note about this subject. If the message begins with the subject, the subject is
- * removed from the message, so that it is not printed twice.
- */
-export function toNote(subject: string | undefined, { code, message, advice: fix, trace }: Fault): Note {
-  const prefix = `${subject}: `;
-  const fact = message.startsWith(prefix) ? message.slice(prefix.length) : message;
-  return { ...(subject && { subject }), code, message: fact, fix, ...(trace && { stack: trace }) };
+/** If the error has the same subject as the note, the message leaves it out, so that it is printed once. */
+export function toNote(subject: string | undefined, fault: Fault): Note {
+  const { code, advice: fix, trace } = fault;
+  const message = formatMessage(partsOf(fault), subject);
+  return { ...(subject && { subject }), code, message, fix, ...(trace && { stack: trace }) };
 }
 
 export function toDestinationNote(destination: string, fault: Fault): Note {

@@ -41,7 +41,7 @@ export async function writeSnapshotCanary(
     vault!.writeCanary(settings, { value, round_id }, requestSignal);
   const result = await bestEffort(write, signal);
   if (result instanceof SnapshotError) {
-    if (required) throw result.reworded({ message: `canary: ${result.message}` });
+    if (required) throw result.about('canary');
     reportCanary('canary', result);
     log.warn({ event: 'canary_failed', err: result }, 'the snapshot has no canary');
     return { canary: null, notes: [`no canary: ${result.message}`] };

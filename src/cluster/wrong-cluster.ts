@@ -20,8 +20,8 @@ export function findWrongClusterError(
   if (cluster.id !== undefined && cluster.id !== id)
     return new SnapshotError(
       'refused',
-      `cluster: "addr" points to the cluster ${id}, but "cluster.id" is ${cluster.id}`,
-      { advice: 'correct one of the two keys' },
+      `"addr" points to the cluster ${id}, but "cluster.id" is ${cluster.id}`,
+      { subject: 'cluster', advice: 'correct one of the two keys' },
     );
   const hasOurs = state.destinations.some(({ snapshots }) =>
     snapshots.some((snapshot) => clusterIdOf(snapshot) === id),
@@ -51,11 +51,9 @@ export function findForeignDestinations(
 }
 
 export function otherClusterError(destination: string, id: string, otherId: string): SnapshotError {
-  const message =
-    `cluster: "addr" points to the cluster ${id}, ` +
-    `but the snapshots at ${destination} are from ${otherId}`;
+  const fact = `"addr" points to the cluster ${id}, but the snapshots at ${destination} are from ${otherId}`;
   const advice =
     `correct "addr" or the location of ${destination}. If this cluster has replaced it, ` +
     `set "cluster.id" to ${id}`;
-  return new SnapshotError('refused', message, { advice });
+  return new SnapshotError('refused', fact, { subject: 'cluster', advice });
 }

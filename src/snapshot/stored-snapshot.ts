@@ -5,7 +5,7 @@ import * as v from 'valibot';
 import { DateString, type Parsed } from '../base/schema.ts';
 import { HOUR_MS } from '../base/units.ts';
 import { hasCode, SnapshotError } from '../errors.ts';
-import { type Manifest, ManifestSchema, NO_CANARY_NOTE } from './manifest.ts';
+import { type Manifest, ManifestSchema, isSavedByRecovery } from './manifest.ts';
 
 /**
  * The errors for a file that a destination lists, but refuses to send. They must not fail the whole listing,
@@ -91,7 +91,7 @@ export function summarizeManifest(manifest: Manifest): ManifestSummary {
     ...summary,
     raft_nodes: raft_servers.map(({ id }) => id),
     raft_addresses: raft_servers.flatMap(({ address }) => address ?? []),
-    ...(notes.includes(NO_CANARY_NOTE) && { is_saved_by_recovery: true }),
+    ...(isSavedByRecovery(manifest) && { is_saved_by_recovery: true }),
   };
 }
 

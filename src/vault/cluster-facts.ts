@@ -1,7 +1,7 @@
-import { SnapshotError } from '../errors.ts';
+import { advise, cli } from '../errors.ts';
 import type { ClusterFacts } from '../snapshot/manifest.ts';
 import * as api from './api.ts';
-import { RAFT_ONLY_ADVICE, unreachableError } from './errors.ts';
+import { RAFT_ONLY_ADVICE, unreachableError, vaultError } from './errors.ts';
 import type { Server } from './http/server.ts';
 
 /**
@@ -12,13 +12,13 @@ export async function getSealStatus(server: Server, signal: AbortSignal): Promis
   const sealStatus = await server.run(api.sealStatus(), signal);
   const { initialized, sealed, storage_type: storage } = sealStatus;
   if (!initialized)
-    throw new SnapshotError('vault_sealed', 'vault: not initialized', {
-      advice: 'initialize it, or bootstrap it from a snapshot: "vault-snapshotd bootstrap"',
+    throw vaultError('vault_sealed', 'not initialized', {
+      advice: advise`initialize it, or bootstrap it from a snapshot: ${cli('bootstrap')}`,
     });
-  if (sealed) throw new SnapshotError('vault_sealed', 'vault: sealed');
+  if (sealed) throw vaultError('vault_sealed', 'sealed');
   if (storage === 'raft') return sealStatus;
-  const message = `vault: unsupported storage backend ${JSON.stringify(storage)}`;
-  throw new SnapshotError('config_invalid', message, { advice: RAFT_ONLY_ADVICE });
+  const fact = `unsupported storage backend ${JSON.stringify(storage)}`;
+  throw vaultError('config_invalid', fact, { advice: RAFT_ONLY_ADVICE });
 }
 
 /** Reads the cluster's properties for the manifest. This needs no token. */
@@ -33,7 +33,7 @@ export async function describeCluster(server: Server, signal: AbortSignal): Prom
 /** Extracts the cluster's properties from the responses of `sys/seal-status` and `sys/leader`. */
 export function toClusterFacts(sealStatus: api.SealStatus, leader: api.LeaderStatus): ClusterFacts {
   const { cluster_id } = sealStatus;
-  if (cluster_id === '') throw unreachableError('sys/seal-status: no cluster_id in the response');
+  if (cluster_id === '') throw unreachableError('sys/seal-status', 'no cluster_id in the response');
   return {
     cluster_id,
     cluster_name: sealStatus.cluster_name,

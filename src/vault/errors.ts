@@ -7,7 +7,7 @@ import { explainConnectionError, toConnectionError } from '../base/http/connecti
 import { parse, tryParse } from '../base/schema.ts';
 import type { Secret } from '../base/secret.ts';
 import { toOneLine } from '../base/text/one-line.ts';
-import { type ErrorCode, SnapshotError } from '../errors.ts';
+import { type Advice, type ErrorCode, SnapshotError } from '../errors.ts';
 
 /**
  * A pattern for an error text from Vault, the code that it gets, and advice if the default advice of that
@@ -43,8 +43,13 @@ const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
   473: 'vault_no_leader',
 };
 
-/** The error message for a response that exceeds our size limit ends with this text. */
-export const RESPONSE_TOO_LONG = 'the response is too long';
+/** Causes that share their error code with others, but that a caller must tell apart. */
+type Condition = 'invalid token' | 'lost version' | 'response too long';
+
+const CONDITIONS: readonly (readonly [pattern: RegExp, Condition])[] = [
+  [/invalid token/, 'invalid token'],
+  [/could not find version data/, 'lost version'],
+];
 
 export const SNAPSHOT_API_PATH = 'sys/storage/raft/snapshot';
 /**
@@ -71,9 +76,30 @@ export interface ErrorResponse {
 
 const ErrorListResponse = v.object({ errors: v.array(v.string()) });
 
+interface VaultErrorOptions {
+  /** The address of the node, or the path of the request. */
+  readonly path?: string;
+  readonly advice?: Advice | undefined;
+  readonly cause?: unknown;
+}
+
+export function vaultError(code: ErrorCode, fact: string, options: VaultErrorOptions = {}): SnapshotError {
+  return new SnapshotError(code, fact, { ...options, subject: 'vault' });
+}
+
 /** Returns the error for a response that is missing or incomplete, or cannot be from Vault. */
-export function unreachableError(message: string): SnapshotError {
-  return new SnapshotError('vault_unreachable', `vault: ${message}`);
+export function unreachableError(path: string, fact: string): SnapshotError {
+  return vaultError('vault_unreachable', fact, { path });
+}
+
+export function responseTooLongError(path: string): SnapshotError {
+  const fact = 'the response is too long';
+  const cause = Object.assign(new Error(fact), { condition: 'response too long' satisfies Condition });
+  return vaultError('vault_unreachable', fact, { path, cause });
+}
+
+export function hasCondition(error: unknown, condition: Condition): boolean {
+  return error instanceof SnapshotError && fieldOf(error.cause, 'condition') === condition;
 }
 
 /**
@@ -86,9 +112,11 @@ export function parseResponse<Schema extends v.GenericSchema>(
   path: string,
 ): v.InferOutput<Schema> {
   return parse(schema, body, (description) => {
-    const message = `vault: ${withoutQuery(path)}: invalid response: ${description}`;
     const cause = Object.assign(new Error(description), { status: 200 });
-    return new SnapshotError('vault_unreachable', message, { cause });
+    return vaultError('vault_unreachable', `invalid response: ${description}`, {
+      path: withoutQuery(path),
+      cause,
+    });
   });
 }
 
@@ -110,9 +138,12 @@ export function toResponseError(
   call: FailedCall,
 ): SnapshotError {
   const path = withoutQuery(call.path);
+  const text = readErrorText(body, call);
+  const [, condition] = CONDITIONS.find(([pattern]) => pattern.test(text)) ?? [];
   const fail = (code: ErrorCode, details: string, advice?: string) =>
-    new SnapshotError(code, `vault: ${path}: status ${status}${details}`, {
-      cause: Object.assign(new Error(details), { status }),
+    vaultError(code, `status ${status}${details}`, {
+      path,
+      cause: Object.assign(new Error(details), { status, condition }),
       advice,
     });
   if (status >= 300 && status < 400) return fail('vault_no_leader', ', redirects to another node');
@@ -122,7 +153,6 @@ export function toResponseError(
     return fail('vault_unreachable', ` and ${describeBody(body)} that is not from Vault`, advice);
   }
 
-  const text = readErrorText(body, call);
   const details = text === '' ? '' : `, ${text}`;
   const [, knownCode, knownAdvice] = KNOWN_ERRORS.find(([pattern]) => pattern.test(text)) ?? [];
   // Without raft storage, the endpoint for snapshots does not exist.
@@ -167,7 +197,7 @@ function toNoResponseError(thrown: unknown, address: string): SnapshotError {
   const code = isTls ? 'vault_tls' : 'vault_unreachable';
   // The cause is a new error, because the original one might contain the request with its token.
   const cause = Object.assign(new Error(error.text), { code: error.code });
-  return new SnapshotError(code, `vault: ${address}: ${message}`, { cause, advice });
+  return vaultError(code, message, { path: address, cause, advice });
 }
 
 /**

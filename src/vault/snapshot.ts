@@ -3,7 +3,7 @@ import { releaseBuffer } from '../base/async/chunks.ts';
 import { IdleTimeout, withTimeout } from '../base/async/timeout.ts';
 import type { Secret } from '../base/secret.ts';
 import { SnapshotError, throwIfAborted } from '../errors.ts';
-import { SNAPSHOT_API_PATH, unreachableError } from './errors.ts';
+import { SNAPSHOT_API_PATH, unreachableError, vaultError } from './errors.ts';
 import { SOCKET_READ_BYTES } from './http/connections.ts';
 import type { Server } from './http/server.ts';
 
@@ -45,7 +45,7 @@ export async function readSnapshot(
   const { 'content-type': contentType = '' } = headers;
   if (!/html|json/.test(contentType)) return readInLargeChunks(body, stallTimeoutMs, signal);
   body.destroy();
-  throw unreachableError(`${SNAPSHOT_API_PATH}: the response is ${contentType}, not a snapshot`);
+  throw unreachableError(SNAPSHOT_API_PATH, `the response is ${contentType}, not a snapshot`);
 }
 
 /**
@@ -73,8 +73,8 @@ function readInLargeChunks(
     } catch (cause) {
       throwIfAborted(signal);
       if (cause instanceof SnapshotError) throw cause;
-      const message = `vault: ${SNAPSHOT_API_PATH}: connection closed before the end of the snapshot`;
-      throw new SnapshotError('vault_error', message, { cause });
+      const fact = 'connection closed before the end of the snapshot';
+      throw vaultError('vault_error', fact, { path: SNAPSHOT_API_PATH, cause });
     } finally {
       body.destroy();
     }
@@ -140,7 +140,8 @@ class DoubleBuffer {
 }
 
 function stallError(reason: string): SnapshotError {
-  return new SnapshotError('vault_error', `vault: ${SNAPSHOT_API_PATH}: ${reason}`, {
+  return vaultError('vault_error', reason, {
+    path: SNAPSHOT_API_PATH,
     advice: 'check Vault\'s log. If Vault is just slow, raise "stall_timeout"',
   });
 }

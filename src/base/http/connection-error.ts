@@ -1,10 +1,10 @@
 import { getSystemErrorMap } from 'node:util';
 
-type Meaning = readonly [codes: RegExp, message: string, advice?: string];
+type Meaning = readonly [codes: RegExp, message: string, advice?: string | ((caCertKey: string) => string)];
 
 /**
  * Explanations for connection errors. The first match wins, and a code without a match gets the message of
- * the operating system. In the advice, `CA_CERT` stands for the configuration key with the server's CA.
+ * the operating system.
  */
 const MEANINGS: readonly Meaning[] = [
   [/^(ECONNRESET|EPIPE|ERR_STREAM_PREMATURE_CLOSE)$/, 'connection lost'],
@@ -25,7 +25,8 @@ const MEANINGS: readonly Meaning[] = [
   [
     /SELF_SIGNED_CERT|^UNABLE_TO_|^CERT_SIGNATURE_FAILURE$/,
     'the certificate was signed by an unknown CA',
-    'set "CA_CERT" to the CA that signed the certificate. If a proxy intercepts TLS, use its CA',
+    (caCertKey) =>
+      `set "${caCertKey}" to the CA that signed the certificate. If a proxy intercepts TLS, use its CA`,
   ],
   [/^(EPROTO$|ERR_(SSL|TLS)_)/, 'TLS handshake failed', 'check the scheme and port of the URL'],
   [/^PROXY_UNREACHABLE$/, 'the proxy does not respond', 'check HTTPS_PROXY, and the network in between'],
@@ -52,7 +53,10 @@ export function explainConnectionError({ code, text }: ConnectionError, caCertKe
   const [, message = systemMessage, advice] = MEANINGS.find(([codes]) => codes.test(code)) ?? [];
   // OpenSSL's reason is only in the error text: `…:error:0A00010B:SSL routines:function:reason:file:line:`.
   const reason = /:SSL routines:[^:]*:([^:]+):/.exec(text)?.[1];
-  return { message: `${message} (${reason ?? code})`, advice: advice?.replace('CA_CERT', caCertKey) };
+  return {
+    message: `${message} (${reason ?? code})`,
+    advice: typeof advice === 'function' ? advice(caCertKey) : advice,
+  };
 }
 
 /**

@@ -33,8 +33,8 @@ export async function checkDestination(
   stop: AbortSignal,
 ): Promise<readonly CheckResult[]> {
   const { name } = destination.storage;
-  const message = `${name}: no response in ${DESTINATION_TIMEOUT_MS / 1000} s`;
-  const timeoutError = () => new SnapshotError('storage_unavailable', message);
+  const fact = `no response in ${DESTINATION_TIMEOUT_MS / 1000} s`;
+  const timeoutError = () => new SnapshotError('storage_unavailable', fact, { subject: name });
   try {
     return await withTimeout(stop, DESTINATION_TIMEOUT_MS, timeoutError, (signal) =>
       collectProofs(cluster, destination, signal),

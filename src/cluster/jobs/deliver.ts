@@ -7,7 +7,15 @@ import type { Log } from '../../base/log.ts';
 import { baseName, type ObjectKey } from '../../base/object-key.ts';
 import { pause } from '../../base/time/clock.ts';
 import { MINUTE_MS } from '../../base/units.ts';
-import { type Fault, formatMessage, hasCode, type SnapshotError, toSnapshotError } from '../../errors.ts';
+import {
+  advise,
+  cli,
+  type Fault,
+  formatMessage,
+  hasCode,
+  type SnapshotError,
+  toSnapshotError,
+} from '../../errors.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
 import type { ReceivedSnapshot } from '../../snapshot/receive.ts';
 import { summarizeManifest } from '../../snapshot/stored-snapshot.ts';
@@ -187,9 +195,7 @@ async function updateAlias(
     const cause = toSnapshotError(thrown);
     const error = cause.reworded({
       message: `${what} ${baseName(subject)}: ${formatMessage(cause, storage.name, subject)}`,
-      advice:
-        `${cause.advice}. Then run "vault-snapshotd snapshot". Until then, ` +
-        `do not restore from ${baseName(subject)}`,
+      advice: advise`${cause.parts.advice}. Then run ${cli('snapshot')}. Until then, do not restore from ${baseName(subject)}`,
     });
     logOutdatedAlias(log, { key: subject, err: error });
     return error;

@@ -81,8 +81,9 @@ export function retentionJob(cluster: Cluster): Job {
 async function reclaim(storage: Storage, remainingMs: number, log: Log, task: Task): Promise<void> {
   const advice =
     'free the space yourself with "restic prune", or with "rustic prune" if the daemon uses rustic';
-  const message = `${storage.name}: pruning the repository has failed: timed out`;
-  const timeoutError = () => new SnapshotError('storage_unavailable', message, { advice });
+  const fact = 'pruning the repository has failed: timed out';
+  const timeoutError = () =>
+    new SnapshotError('storage_unavailable', fact, { subject: storage.name, advice });
   task.record(storage.name, (state) => ({ ...state, needs_reclaim: true }));
   try {
     await withTimeout(task.signal, remainingMs, timeoutError, (signal) => storage.reclaim(signal));
@@ -194,7 +195,8 @@ export async function planPrune(
   const { name } = destination.storage;
   const clusterId = cluster.id ?? vault.id;
   if (clusterId === undefined)
-    throw new SnapshotError('refused', `${name}: the cluster ID is not known yet`, {
+    throw new SnapshotError('refused', 'the cluster ID is not known yet', {
+      subject: name,
       advice: 'make Vault reachable, or set "cluster.id"',
     });
   const now = cluster.clock.now();

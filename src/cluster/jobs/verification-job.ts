@@ -5,7 +5,7 @@ import type { Semaphore } from '../../base/async/parallel.ts';
 import { joinKey } from '../../base/object-key.ts';
 import type { ScheduleRule } from '../../base/time/schedule.ts';
 import { VERIFICATION_FAILED } from '../../catalog/snapshot-metadata.ts';
-import { hasCode, ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
+import { advise, cli, hasCode, ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
 import {
   differsFromManifest,
   isRewritten,
@@ -186,15 +186,12 @@ function createVerifier(cluster: Cluster, reads: Semaphore, signal: AbortSignal)
     reads.run(signal, () => verifyStored(cluster, destination, name, signal));
 }
 
-const DAMAGE_ADVICE =
-  'do not restore it. If "vault-snapshotd list" shows an intact copy elsewhere, ' +
-  'delete this one and run "vault-snapshotd copy"';
+const DAMAGE_ADVICE = advise`do not restore it. If ${cli('list')} shows an intact copy elsewhere, delete this one and run ${cli('copy')}`;
 const KEY_ADVICE =
   'the encryption key has changed, and a restore needs the new secret key. If you have changed it, ' +
   'add that key to "identity". If not, correct "encrypt" on the hosts that take the snapshots, ' +
   'and take a new one';
-const STATIC_DAMAGE_ADVICE =
-  'do not restore it. Run "vault-snapshotd snapshot" on the leader to replace it, then "vault-snapshotd verify"';
+const STATIC_DAMAGE_ADVICE = advise`do not restore it. Run ${cli('snapshot')} on the leader to replace it, then ${cli('verify')}`;
 
 export interface VerifyOptions extends Pick<VerifySnapshotOptions, 'onBytes'> {
   /** Whether to store the result in a marker file at the destination, where other hosts see it. */
@@ -224,7 +221,7 @@ export async function verifyStored(
   const { manifest } = await readManifest(destination, name, signal).catch((error: unknown) => {
     if (hasCode(error, 'not_found')) return { manifest: undefined };
     if (!hasCode(error, 'unsigned', 'storage_mismatch')) throw error;
-    throw error.reworded({ message: `${name}: ${error.message}` });
+    throw error.about(name);
   });
   try {
     const stored = storage.read(joinKey(prefix, name), signal);
@@ -234,19 +231,18 @@ export async function verifyStored(
     return { manifest, summary };
   } catch (thrown) {
     const error = toExpectedError(thrown, signal);
-    const message = `${name}: ${error.message}`;
-    if (error.code === 'no_identity' && identity) throw error.reworded({ message, advice: KEY_ADVICE });
+    if (error.code === 'no_identity' && identity) throw error.about(name).reworded({ advice: KEY_ADVICE });
     if (!isDamage(error)) throw error;
     // With a static name, each snapshot overwrites the previous snapshot. If that has happened during this
     // read, the mismatch is not damage.
     if (staticName !== undefined) {
       const { manifest: current } = await readManifest(destination, name, signal);
       if (current.name !== manifest?.name)
-        throw new SnapshotError('not_found', `${name}: replaced during the verification`);
+        throw new SnapshotError('not_found', 'replaced during the verification', { subject: name });
     }
     if (isMarked) await storeMarker(cluster, destination, name, error, signal);
     const advice = staticName === undefined ? DAMAGE_ADVICE : STATIC_DAMAGE_ADVICE;
-    const damage = error.reworded({ message, advice });
+    const damage = error.about(name).reworded({ advice });
     log.error({ event: 'snapshot_damaged', name, err: damage }, 'stored snapshot is damaged');
     throw damage;
   }

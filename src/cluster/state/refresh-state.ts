@@ -5,6 +5,7 @@ import { MINUTE_MS } from '../../base/units.ts';
 import { takeInventory } from '../../catalog/inventory.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import { suggestWriteOnly } from '../../storage/errors.ts';
+import { unreachableError } from '../../vault/errors.ts';
 import { askLeader, repeatAnnouncement, showAlive } from '../canary.ts';
 import type { Cluster, Destination, ListingResult } from '../cluster.ts';
 import { tickAfter, withDueTimes } from '../due.ts';
@@ -129,7 +130,7 @@ async function askVault(
   const { leads_since } = previous;
   if (vault === undefined)
     return { role: 'watcher', reason: 'this host only monitors', leads_since: undefined, vault: remembered };
-  const timeoutError = () => new SnapshotError('vault_unreachable', `vault: ${address}: does not respond`);
+  const timeoutError = () => unreachableError(address, 'does not respond');
   const readStatus = (requestSignal: AbortSignal) =>
     unlessAborted(vault.status(requestSignal), requestSignal);
   try {

@@ -1,6 +1,6 @@
 import * as v from 'valibot';
 import { VERSION } from '../../base/version.ts';
-import { SnapshotError } from '../../errors.ts';
+import { advise, cli, SnapshotError } from '../../errors.ts';
 import { type Cluster, locationsOf } from '../cluster.ts';
 import {
   type ClusterState,
@@ -141,7 +141,7 @@ function withInterruptedAliases(
     const { alias } = cluster.destinations.find(({ storage }) => storage.name === destination.name) ?? {};
     if (alias === undefined) return destination;
     const message = `the alias ${alias} might be outdated, because the daemon was killed during a snapshot`;
-    const error = new SnapshotError('failed', message, { advice: 'run "vault-snapshotd snapshot"' });
+    const error = new SnapshotError('failed', message, { advice: advise`run ${cli('snapshot')}` });
     return withStepResult(destination, 'alias_failure', error, cluster.clock.now());
   });
 }

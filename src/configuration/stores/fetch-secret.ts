@@ -63,5 +63,5 @@ function unlessEmpty(text: string): FetchResult {
 }
 
 export function toSecretError(name: string, { reason, advice }: FetchFailure): SnapshotError {
-  return new SnapshotError('secret_unavailable', `${name}: ${reason}`, { advice });
+  return new SnapshotError('secret_unavailable', reason, { subject: name, advice });
 }

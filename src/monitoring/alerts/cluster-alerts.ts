@@ -14,8 +14,9 @@
 // in `ids`, and PagerDuty as the `dedup_key`. `publicIdOf` is in `message.ts`.
 
 import type { ClusterState } from '../../cluster/state/cluster-state.ts';
+import { formatSharedFix } from '../problems/fix.ts';
 import type { Problem } from '../problems/problem.ts';
-import { findProblems } from '../problems/problems.ts';
+import { runChecks, toProblem } from '../problems/problems.ts';
 import { isNodeProblem, isReporter } from '../problems/reporter.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 import type { Alert } from './message.ts';
@@ -36,12 +37,11 @@ export interface ClusterAlerts {
  */
 export function findAlerts(state: ClusterState, now: Date, skipDelays: boolean): ClusterAlerts {
   const { cluster, key } = state;
-  const all = findProblems(state, now).map((problem) => ({
-    id: alertIdOf(state, problem),
-    ...problem,
-    cluster,
-    key,
-  }));
+  const all = runChecks(state, now).map((finding) => {
+    const problem = toProblem(finding, state);
+    const shared_fix = formatSharedFix(finding.advice, state);
+    return { id: alertIdOf(state, problem), ...problem, ...(shared_fix && { shared_fix }), cluster, key };
+  });
   const toSend = all.filter((alert) => {
     // The topic `notify` means that alerts cannot be delivered. An alert about that problem would not arrive
     // either.

@@ -4,7 +4,6 @@ import { toOneLine } from '../../base/text/one-line.ts';
 import { formatCount, formatTime } from '../../base/units.ts';
 import { linkTo } from '../../base/version.ts';
 import { ClusterStateSchema, type Time } from '../../cluster/state/cluster-state.ts';
-import { extendToAllClusters } from '../problems/fix.ts';
 import { formatRemainder, listNames, ProblemSchema, sentenceOf } from '../problems/problem.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 
@@ -16,6 +15,8 @@ export const AlertSchema = v.object({
    * all nodes use the same ID.
    */
   id: v.string(),
+  /** Replaces `fix` in a message about several clusters with this problem. */
+  shared_fix: v.optional(v.string()),
   /** Why the alert was closed although the problem might still exist, such as a removed destination. */
   reason: v.optional(v.string()),
 });
@@ -63,11 +64,11 @@ function groupNotices(notices: readonly Notice[]) {
     JSON.stringify([kind, topic, destination, code]),
   );
   return [...groups.values()].map((group) => {
-    const { id: _, cluster: __, key, ...first } = group[0]!;
+    const { id: _, cluster: __, key: ___, shared_fix, ...first } = group[0]!;
     return {
       ids: group.map(publicIdOf),
       ...first,
-      fix: group.length > 1 ? extendToAllClusters(first.fix, key) : first.fix,
+      fix: group.length > 1 ? (shared_fix ?? first.fix) : first.fix,
       guide: linkTo(`docs/troubleshooting.md#${rulesOfTopic(first.topic).guide}`),
       clusters: group.map(({ cluster }) => cluster),
     };

@@ -4,6 +4,7 @@
 import { toShellWord } from '../../base/text/shell-word.ts';
 import type { Acceptable } from '../../catalog/accept.ts';
 import type { ClusterState, DestinationState } from '../../cluster/state/cluster-state.ts';
+import { type Advice, advise, cli } from '../../errors.ts';
 import { takenAt } from '../../snapshot/name.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { findDriver } from '../../storage/drivers/drivers.ts';
@@ -14,21 +15,21 @@ export function adviseForMissing(
   missing: readonly string[],
   destination: DestinationState,
   state: ClusterState,
-): string {
+): Advice {
   const copies = countIntactCopies(missing, destination.name, state);
-  const copy = `run ${copyCommand(destination, state)} to get ${copies} back`;
+  const copy = advise`run ${copyCommand(destination, state)} to get ${copies} back`;
   if (copies === missing.length) return copy;
 
   const hasCopies = copies > 0;
-  let search: string;
+  let search: Advice;
   if (destination.moved_from) {
     const subject = hasCopies ? 'the others' : 'they';
     search = `${subject} might still be at ${destination.moved_from}: copy that directory or prefix to the new location`;
   } else {
     const nextStep = adviseVersions(destination, state) ?? 'so look for a backup of this destination';
-    search = `no other destination has ${hasCopies ? 'the others' : 'a copy'}, ${nextStep}`;
+    search = advise`no other destination has ${hasCopies ? 'the others' : 'a copy'}, ${nextStep}`;
   }
-  return deferToDaemon(hasCopies ? `${copy}; ${search}` : search, state);
+  return deferToDaemon(hasCopies ? advise`${copy}; ${search}` : search, state);
 }
 
 /** Returns the fix for these damaged snapshots. */
@@ -36,36 +37,37 @@ export function adviseForDamaged(
   damaged: readonly StoredSnapshot[],
   destination: DestinationState,
   state: ClusterState,
-): string {
+): Advice {
   const names = damaged.map(({ name }) => name);
   const investigate = 'find out what happened to the disk or storage service';
   // At a destination where each run overwrites the same file, a damaged snapshot has the state `unverified`
   // and no time in its name. The `copy` command never writes to such a destination, so only a new snapshot
   // can replace the damaged file.
   if (damaged.every((snapshot) => snapshot.state === 'unverified' && !takenAt(snapshot.name)))
-    return `${investigate}. Then run "vault-snapshotd snapshot" on the leader to replace it`;
+    return advise`${investigate}. Then run ${cli('snapshot')} on the leader to replace it`;
 
   const copies = countIntactCopies(names, destination.name, state);
-  const remove = names.length > 1 ? 'delete those that "vault-snapshotd list" shows as damaged' : 'delete it';
-  const copy = `${remove}, then run ${copyCommand(destination, state)}`;
-  const accept = `run ${acceptCommand('missing', [destination], state)}`;
+  const remove = names.length > 1 ? advise`delete those that ${cli('list')} shows as damaged` : 'delete it';
+  const copy = advise`${remove}, then run ${copyCommand(destination, state)}`;
+  const accept = advise`run ${acceptCommand('missing', [destination], state)}`;
 
   const versions = copies < names.length ? adviseVersions(destination, state) : undefined;
   if (versions) {
     const which = copies > 0 ? ` of ${names.length - copies} of them` : '';
-    const lack = `no other destination has an intact copy${which}, ${versions}`;
-    const recheck = `Then run "vault-snapshotd verify --all"${whereToWrite(state)}`;
+    const lack = advise`no other destination has an intact copy${which}, ${versions}`;
+    const recheck = advise`Then run ${cli('verify --all')}${whereToWrite(state)}`;
     const lastResort =
-      copies > 0 ? `${copy} to get ${copies} back, and ${accept}` : `${remove}, and ${accept}`;
-    const advice = `${lack}. ${recheck}. Only if the damage remains, ${investigate}, ${lastResort}`;
+      copies > 0 ? advise`${copy} to get ${copies} back, and ${accept}` : advise`${remove}, and ${accept}`;
+    const advice = advise`${lack}. ${recheck}. Only if the damage remains, ${investigate}, ${lastResort}`;
     return deferToDaemon(advice, state);
   }
 
-  if (copies === names.length) return `${copy} to get ${copies > 1 ? 'intact copies' : 'an intact copy'}`;
+  if (copies === names.length)
+    return advise`${copy} to get ${copies > 1 ? 'intact copies' : 'an intact copy'}`;
   const advice =
     copies === 0
-      ? `no other destination has an intact copy: ${investigate}. Then ${remove}, and ${accept}`
-      : `${copy} to get ${copies} back. No other destination has the others, so ${accept} after that`;
+      ? advise`no other destination has an intact copy: ${investigate}. Then ${remove}, and ${accept}`
+      : advise`${copy} to get ${copies} back. No other destination has the others, so ${accept} after that`;
   return deferToDaemon(advice, state);
 }
 
@@ -73,9 +75,9 @@ export function adviseForDamaged(
  * Puts the daemon's fix first if a watcher finds no copy. A watcher often knows only some of the daemon's
  * destinations, and never sees the disks of the Vault nodes.
  */
-function deferToDaemon(advice: string, state: ClusterState): string {
+function deferToDaemon(advice: Advice, state: ClusterState): Advice {
   if (!isWatcherService(state)) return advice;
-  return `if the daemon also reports this, follow its fix, because it might have a copy that the watcher cannot see. Otherwise, ${advice}`;
+  return advise`if the daemon also reports this, follow its fix, because it might have a copy that the watcher cannot see. Otherwise, ${advice}`;
 }
 
 /**
@@ -85,7 +87,7 @@ function deferToDaemon(advice: string, state: ClusterState): string {
 function adviseVersions(
   { name, kind, includes_deleted }: DestinationState,
   state: ClusterState,
-): string | undefined {
+): Advice | undefined {
   const driver = findDriver(kind);
   if (driver?.advice?.undelete) return `so ${driver.advice.undelete}`;
   if (!driver?.hasVersions) return undefined;
@@ -95,25 +97,25 @@ function adviseVersions(
   // The watcher's host has no `snapshot.json`, and its unit reads this file instead.
   const isWatcherUnit = state.role === 'watcher' && state.supervisor === 'systemd';
   const configFlag = isWatcherUnit ? ' --config /etc/vault.d/watch.json' : '';
-  return `so run "vault-snapshotd list --deleted${destinationFlag}${configFlag}" to see whether the bucket has intact older versions, and undelete those (docs/providers.md)`;
+  return advise`so run ${cli(`list --deleted${destinationFlag}${configFlag}`)} to see whether the bucket has intact older versions, and undelete those (docs/providers.md)`;
 }
 
 /**
  * Completes the fix for missing files with the causes that the daemon cannot recognize. A disk that is not
  * mounted comes first, because the `repair` would write to the wrong disk.
  */
-export function addOtherCauses(repair: string, destination: DestinationState, state: ClusterState): string {
+export function addOtherCauses(repair: Advice, destination: DestinationState, state: ClusterState): Advice {
   const { kind, location } = destination;
   const first = findDriver(kind)?.isLocal
-    ? `if the disk of ${location} is not mounted, mount it. Otherwise, ${repair}`
+    ? advise`if the disk of ${location} is not mounted, mount it. Otherwise, ${repair}`
     : repair;
-  const accept = `If they were deleted on purpose, run ${acceptCommand('missing', [destination], state)}`;
+  const accept = advise`If they were deleted on purpose, run ${acceptCommand('missing', [destination], state)}`;
   const declare =
     'If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does';
   const unreadable = destination.read_failure
     ? '. This host cannot read the catalog, so retention on another node might have deleted them'
     : '';
-  return addReload(`${first}${unreadable}. ${accept}. ${declare}`, state);
+  return addReload(advise`${first}${unreadable}. ${accept}. ${declare}`, state);
 }
 
 /** Returns the command that accepts a problem at these destinations, and where to run it if that matters. */
@@ -121,17 +123,17 @@ export function acceptCommand(
   what: Acceptable,
   affected: readonly DestinationState[],
   state: ClusterState,
-): string {
+): Advice {
   const { node, destinations } = state;
   const needsFlag = affected.length === 1 && destinations.length > 1;
   const destination = needsFlag ? ` --destination ${toShellWord(affected[0]!.name)}` : '';
   const where = affected.some(({ is_per_node }) => is_per_node) ? ` on ${node}` : '';
-  return `"vault-snapshotd accept ${what}${destination}"${where}`;
+  return advise`${cli(`accept ${what}${destination}`)}${where}`;
 }
 
 /** Returns the command that copies snapshots to this destination, and where to run it if that matters. */
-function copyCommand({ name }: DestinationState, state: ClusterState): string {
-  return `"vault-snapshotd copy --to ${toShellWord(name)}"${whereToWrite(state)}`;
+function copyCommand({ name }: DestinationState, state: ClusterState): Advice {
+  return advise`${cli(`copy --to ${toShellWord(name)}`)}${whereToWrite(state)}`;
 }
 
 /**

@@ -12,11 +12,12 @@ import {
   type Time,
   toTime,
 } from '../../cluster/state/cluster-state.ts';
+import { type Advice, advise, cli } from '../../errors.ts';
 import { isDrillRecord, timeOfFile } from '../../snapshot/name.ts';
 import { findRestores, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { acceptCommand, addOtherCauses, adviseForDamaged, adviseForMissing, whereToWrite } from './advice.ts';
 import { addRetry, withRetrySteps } from './fix.ts';
-import { listNames, MAX_LISTED_NAMES, type Problem, toProblem } from './problem.ts';
+import { type Finding, listNames, MAX_LISTED_NAMES, toCause, toFinding } from './problem.ts';
 import { hasMassDeletion } from './reporter.ts';
 
 const FIND_WRITER = 'find out who can write there';
@@ -27,7 +28,7 @@ const SEPARATE_CLUSTERS =
 export function* checkDestinationContents(
   destination: DestinationState,
   state: ClusterState,
-): Generator<Problem> {
+): Generator<Finding> {
   yield* checkMissing(destination, state);
   yield* checkClone(destination, state);
   yield* checkReadable(destination, state);
@@ -43,24 +44,24 @@ export function* checkDestinationContents(
  * Reports the snapshots and restore drill records that the catalog expects, but that the last listing did not
  * find. `takeInventory` in `catalog/inventory.ts` decides which files count as missing.
  */
-function* checkMissing(destination: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkMissing(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const { name, missing, missing_since: since = destination.since } = destination;
   const { snapshots = [], drills = [] } = Object.groupBy(missing, (file) =>
     isDrillRecord(file) ? 'drills' : 'snapshots',
   );
   const [latest] = snapshots;
   if (latest) {
-    const message = `${sayMissing(snapshots, 'snapshot')}, latest from ${formatTime(new Date(timeOfFile(latest)))}`;
+    const fact = `${sayMissing(snapshots, 'snapshot')}, latest from ${formatTime(new Date(timeOfFile(latest)))}`;
     const advice = addOtherCauses(adviseForMissing(snapshots, destination, state), destination, state);
-    const failure = { code: 'snapshot_missing', message, advice, since } as const;
-    yield toProblem('missing', failure, { destination: name, level: 'failing', count: snapshots.length });
+    const cause = { code: 'snapshot_missing', fact, advice, since } as const;
+    yield toFinding('missing', cause, { destination: name, level: 'failing', count: snapshots.length });
   }
   if (drills.length > 0) {
     // If a signing key is configured, a drill record that someone has replaced also counts as missing. So the
     // message says "missing or changed".
-    const message = `${sayMissing(drills, 'restore drill record')} or changed`;
+    const fact = `${sayMissing(drills, 'restore drill record')} or changed`;
     const advice = addOtherCauses(FIND_WRITER, destination, state);
-    yield toProblem('drill_records', { code: 'suspicious', message, advice, since }, { destination: name });
+    yield toFinding('drill_records', { code: 'suspicious', fact, advice, since }, { destination: name });
   }
 }
 
@@ -73,50 +74,50 @@ function sayMissing({ length }: readonly unknown[], noun: string): string {
  * the history of the previous one, such as a snapshot with a lower raft index. With a clone, the breaks
  * switch back and forth between two histories.
  */
-function* checkClone(destination: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkClone(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const breaks = destination.catalog?.breaks ?? [];
   if (!showsClone(breaks)) return;
   const hosts = listNames([...new Set(breaks.map(({ node }) => node))].sort());
-  const message = `a clone of this cluster stores snapshots here too, so retention is paused (noticed at snapshots from ${hosts})`;
-  const advice = `stop the clone or give it its own prefix. Then run "vault-snapshotd snapshot" on the original's leader, and ${acceptCommand('clone', [destination], state)}. "vault-snapshotd list" shows the host of each snapshot. If you delete those of the clone, also run ${acceptCommand('missing', [destination], state)}`;
+  const fact = `a clone of this cluster stores snapshots here too, so retention is paused (noticed at snapshots from ${hosts})`;
+  const advice = advise`stop the clone or give it its own prefix. Then run ${cli('snapshot')} on the original's leader, and ${acceptCommand('clone', [destination], state)}. ${cli('list')} shows the host of each snapshot. If you delete those of the clone, also run ${acceptCommand('missing', [destination], state)}`;
   const since = toTime(timeOfFile(breaks[0]!.name));
-  yield toProblem('clone', { code: 'suspicious', message, advice, since }, { destination: destination.name });
+  yield toFinding('clone', { code: 'suspicious', fact, advice, since }, { destination: destination.name });
 }
 
 /** Checks that this node can read the catalog and the manifests. */
-function* checkReadable(destination: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkReadable(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const { name, snapshots, read_failure: failure } = destination;
   if (failure) {
     const effect = 'Until then, each node only deletes its own snapshots, and mass deletions go unnoticed';
-    const accept = `. To begin a new catalog instead, run ${acceptCommand('missing', [destination], state)}`;
-    const repair = withRetrySteps(failure, state, 'check').advice;
-    const advice = `${repair}. ${effect}${failure.code === 'storage_denied' ? '' : accept}`;
-    yield toProblem('unreadable', { ...failure, advice }, { destination: name });
+    const accept = advise`. To begin a new catalog instead, run ${acceptCommand('missing', [destination], state)}`;
+    const cause = withRetrySteps(failure, state, 'check');
+    const advice = advise`${cause.advice}. ${effect}${failure.code === 'storage_denied' ? '' : accept}`;
+    yield toFinding('unreadable', { ...cause, advice }, { destination: name });
     return;
   }
   const unreadable = snapshots.filter((snapshot) => snapshot.state === 'unreadable');
   const repair =
     'allow reading their manifests or restore those from the archive tier, or else delete these snapshots';
-  const advice = `${addRetry(repair, state, 'check')}. Until then, retention keeps them`;
+  const advice = advise`${addRetry(repair, state, 'check')}. Until then, retention keeps them`;
   yield* describeBadSnapshots(name, unreadable, 'unreadable', advice);
 }
 
 /** Checks that the listing was complete. It stops early if a destination has too many files. */
-function* checkFileCount(destination: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkFileCount(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const { name, snapshots, has_more, listed_at: since = state.at } = destination;
   if (!has_more) return;
-  const message = `too many files, so only the latest ${snapshots.length} snapshots are checked`;
+  const fact = `too many files, so only the latest ${snapshots.length} snapshots are checked`;
   const remove = 'delete old snapshots there, and files that do not belong there';
-  const advice = `${addRetry(remove, state, 'check')}. ${acceptIfMissing(destination, state)}`;
-  yield toProblem('too_many_files', { code: 'failed', message, advice, since }, { destination: name });
+  const advice = advise`${addRetry(remove, state, 'check')}. ${acceptIfMissing(destination, state)}`;
+  yield toFinding('too_many_files', { code: 'failed', fact, advice, since }, { destination: name });
 }
 
 /** Returns the last step of a fix that removes snapshots which the catalog might still expect. */
-function acceptIfMissing(destination: DestinationState, state: ClusterState): string {
-  return `If snapshots are then reported as missing, run ${acceptCommand('missing', [destination], state)}`;
+function acceptIfMissing(destination: DestinationState, state: ClusterState): Advice {
+  return advise`If snapshots are then reported as missing, run ${acceptCommand('missing', [destination], state)}`;
 }
 
-function* checkDamaged(destination: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkDamaged(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const { name, snapshots, listed_at = state.at } = destination;
   const damaged = snapshots.filter(
     (snapshot) => snapshot.state === 'damaged' || wasOverwritten(snapshot, listed_at),
@@ -134,7 +135,7 @@ function wasOverwritten({ state, manifest, stored_at }: StoredSnapshot, listedAt
   return state === 'unverified' && manifest !== undefined && !isNew;
 }
 
-function* checkSuspicious(destination: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkSuspicious(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const { name, snapshots } = destination;
   const suspicious = snapshots.filter((snapshot) => snapshot.state === 'suspicious');
   const ourClusterId = state.vault.id;
@@ -143,34 +144,34 @@ function* checkSuspicious(destination: DestinationState, state: ClusterState): G
   // Never suggest deleting the snapshots of another cluster, because they might be that cluster's only
   // backups.
   const advice = isFromOtherCluster
-    ? `${addRetry(SEPARATE_CLUSTERS, state, 'check')}. ${acceptIfMissing(destination, state)}`
-    : `${addRetry('find out where it comes from, then move or delete it', state, 'check')}. Retention keeps it until then`;
+    ? advise`${addRetry(SEPARATE_CLUSTERS, state, 'check')}. ${acceptIfMissing(destination, state)}`
+    : advise`${addRetry('find out where it comes from, then move or delete it', state, 'check')}. Retention keeps it until then`;
   yield* describeBadSnapshots(name, suspicious, 'suspicious', advice);
 }
 
-function* checkUnsigned({ name, snapshots }: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkUnsigned({ name, snapshots }: DestinationState, state: ClusterState): Generator<Finding> {
   const unsigned = snapshots.filter(({ is_unsigned }) => is_unsigned);
-  const sign = `if all unsigned snapshots are yours, run "vault-snapshotd verify --all --sign"${whereToWrite(state)}`;
+  const sign = advise`if all unsigned snapshots are yours, run ${cli('verify --all --sign')}${whereToWrite(state)}`;
   const remove = addRetry(`If not, ${FIND_WRITER}, and move the others away`, state, 'check');
-  yield* describeBadSnapshots(name, unsigned, 'unsigned', `${sign}. ${remove}`);
+  yield* describeBadSnapshots(name, unsigned, 'unsigned', advise`${sign}. ${remove}`);
 }
 
 /**
  * Checks that the latest snapshot has the configured object lock and encryption key. Only a new snapshot can
  * show that a wrong lock or key is corrected, so the fix says to take a snapshot.
  */
-function* checkProtection(destination: DestinationState, state: ClusterState): Generator<Problem> {
+function* checkProtection(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const { name, protection_failure: failure } = destination;
   if (failure)
-    yield toProblem('protection', withRetrySteps(failure, state, 'snapshot'), { destination: name });
+    yield toFinding('protection', withRetrySteps(failure, state, 'snapshot'), { destination: name });
 }
 
 /**
  * Checks that the extra copy of the latest snapshot, which the setting `latest_alias` asks for, is up to
  * date.
  */
-function* checkAlias({ name, alias_failure: failure }: DestinationState): Generator<Problem> {
-  if (failure) yield toProblem('alias', failure, { destination: name });
+function* checkAlias({ name, alias_failure: failure }: DestinationState): Generator<Finding> {
+  if (failure) yield toFinding('alias', toCause(failure), { destination: name });
 }
 
 const CODES_BY_TOPIC = {
@@ -188,23 +189,23 @@ function* describeBadSnapshots(
   destination: string,
   snapshots: readonly StoredSnapshot[],
   topic: keyof typeof CODES_BY_TOPIC,
-  advice: string,
-): Generator<Problem> {
+  advice: Advice,
+): Generator<Finding> {
   const [latest] = snapshots;
   if (latest === undefined) return;
   const { name, why, taken_at: since } = latest;
-  const message = `${formatCount(snapshots.length, `${topic} snapshot`)}: ${name}: ${why}`;
-  const failure = { code: CODES_BY_TOPIC[topic], message, advice, since };
+  const fact = `${formatCount(snapshots.length, `${topic} snapshot`)}: ${name}: ${why}`;
+  const cause = { code: CODES_BY_TOPIC[topic], fact, advice, since };
   if (topic === 'damaged')
-    yield toProblem(topic, failure, { destination, level: 'failing', count: snapshots.length });
-  else yield toProblem(topic, failure, { destination });
+    yield toFinding(topic, cause, { destination, level: 'failing', count: snapshots.length });
+  else yield toFinding(topic, cause, { destination });
 }
 
 /**
  * Checks for mass deletions of secrets in Vault that nobody has accepted. All destinations record the same
  * deletion, so this returns a single problem for the whole cluster.
  */
-export function checkMassDeletions(state: ClusterState): readonly Problem[] {
+export function checkMassDeletions(state: ClusterState): readonly Finding[] {
   const affected = state.destinations.filter(hasMassDeletion);
   const deletions = affected.flatMap(({ catalog }) => catalog?.losses ?? []);
   if (deletions.length === 0) return [];
@@ -221,23 +222,21 @@ export function checkMassDeletions(state: ClusterState): readonly Problem[] {
   const path =
     arePathsKnown && mounts.length <= MAX_LISTED_NAMES ? mounts.map(toShellWord).join(' ') : 'PATH';
   const texts = describeMassDeletions(deletions);
-  const message = `mass deletion in Vault: ${texts.join(', ')}`;
+  const fact = `mass deletion in Vault: ${texts.join(', ')}`;
   const accept = acceptCommand('mass-deletion', affected, state);
   // Without a snapshot of the recovered secrets, the daemon would not notice if they were deleted again.
-  const recover = `run "vault-snapshotd recover ${path}", and then "vault-snapshotd snapshot" on the leader`;
+  const recover = advise`run ${cli(`recover ${path}`)}, and then ${cli('snapshot')} on the leader`;
   const steps = mightBeRestored
-    ? `if the restore at ${formatTime(new Date(restore.taken_at))} has brought the secrets back, run ${accept}. If not, first ${recover}`
-    : `to get the secrets back, ${recover}. After that, or if the deletion was intended, run ${accept}`;
-  const advice = `${explainUnknownPaths(deletions)}${steps}. The last snapshot from before the deletion is kept until then`;
-  return [
-    toProblem('mass_deletion', { code: 'suspicious', message, advice, since }, { count: texts.length }),
-  ];
+    ? advise`if the restore at ${formatTime(new Date(restore.taken_at))} has brought the secrets back, run ${accept}. If not, first ${recover}`
+    : advise`to get the secrets back, ${recover}. After that, or if the deletion was intended, run ${accept}`;
+  const advice = advise`${explainUnknownPaths(deletions)}${steps}. The last snapshot from before the deletion is kept until then`;
+  return [toFinding('mass_deletion', { code: 'suspicious', fact, advice, since }, { count: texts.length })];
 }
 
 /** Says how to get the paths of the engines that only have a UUID. The result is empty if there are none. */
-function explainUnknownPaths(deletions: readonly MassDeletion[]): string {
+function explainUnknownPaths(deletions: readonly MassDeletion[]): Advice {
   const unnamed = deletions.filter(({ mount }) => !mount.endsWith('/'));
   const [oldest] = unnamed.map(({ name }) => name).sort();
   if (oldest === undefined) return '';
-  return `the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine. To see its PATH, run "vault-snapshotd diff ${oldest} --keys -". Then, `;
+  return advise`the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine. To see its PATH, run ${cli(`diff ${oldest} --keys -`)}. Then, `;
 }

@@ -5,6 +5,8 @@
 
 import { toShellWord } from '../../base/text/shell-word.ts';
 import type { ClusterState, Failure } from '../../cluster/state/cluster-state.ts';
+import { type Advice, advise, cli, formatAdvice } from '../../errors.ts';
+import { type Cause, toCause } from './problem.ts';
 
 /**
  * The commands that a fix can recommend for a retry. After an operator runs such a command, the daemon on the
@@ -16,14 +18,15 @@ type RetryCommand = 'check' | 'check --send-alert' | 'prune' | 'snapshot' | 'ver
  * Adds two steps to the advice of a failure: how to apply a changed configuration, and the command that makes
  * the daemon retry.
  */
-export function withRetrySteps(failure: Failure, state: ClusterState, command?: RetryCommand): Failure {
+export function withRetrySteps(failure: Failure, state: ClusterState, command?: RetryCommand): Cause {
+  const cause = toCause(failure);
   const reload = describeReload(state);
   // On a watcher, `addRetry` already asks for a reload, so do not mention it twice.
   const mentionsReload = reload !== undefined && !(command && state.role === 'watcher');
   const advice = mentionsReload
-    ? `${failure.advice}. If you change the configuration, ${reload}`
-    : failure.advice;
-  return { ...failure, advice: command ? addRetry(advice, state, command) : advice };
+    ? advise`${cause.advice}. If you change the configuration, ${reload}`
+    : cause.advice;
+  return { ...cause, advice: command ? addRetry(advice, state, command) : advice };
 }
 
 /**
@@ -31,18 +34,23 @@ export function withRetrySteps(failure: Failure, state: ClusterState, command?: 
  * one-time command has found the problem, not a daemon. No step is needed then, because the next command
  * checks again anyway.
  */
-export function addRetry(advice: string, state: ClusterState, command: RetryCommand): string {
+export function addRetry(advice: Advice, state: ClusterState, command: RetryCommand): Advice {
   if (state.supervisor === undefined) return advice;
   // For a watcher, the step is a reload. The retry commands need Vault or write access to the destinations,
   // and a watcher has neither.
-  const step = state.role === 'watcher' ? describeReload(state) : `run "vault-snapshotd ${command}"`;
-  return step === undefined || advice.endsWith(step) ? advice : `${advice}. Then ${step}`;
+  if (state.role === 'watcher') {
+    const reload = describeReload(state);
+    return reload === undefined ? advice : advise`${advice}. Then ${reload}`;
+  }
+  const last = advice.at(-1);
+  const isAlreadyLastStep = typeof last === 'object' && last.command === command;
+  return isAlreadyLastStep ? advice : advise`${advice}. Then run ${cli(command)}`;
 }
 
 /** Adds the step that applies the configuration. */
-export function addReload(advice: string, state: ClusterState): string {
+export function addReload(advice: Advice, state: ClusterState): Advice {
   const reload = describeReload(state);
-  return reload === undefined ? advice : `${advice}. To apply the change, ${reload}`;
+  return reload === undefined ? advice : advise`${advice}. To apply the change, ${reload}`;
 }
 
 /**
@@ -56,24 +64,16 @@ function describeReload({ supervisor, role }: ClusterState): string | undefined 
   return undefined;
 }
 
-/** Matches our own commands in a fix, without the closing quote. */
-const COMMAND = /"vault-snapshotd (?!help)[^"]+(?=")/g;
-
 /**
- * Adds `--cluster` to each command in a fix if the configuration has several clusters. Otherwise, a command
+ * Writes the fix. If the configuration has several clusters, each command gets `--cluster`. Otherwise, it
  * would fail, or even sign or delete the snapshots of all clusters.
  */
-export function limitToCluster(fix: string, { key }: ClusterState): string {
-  if (key === '') return fix;
-  return fix.replace(COMMAND, (command) => `${command} --cluster ${toShellWord(key)}`);
+export function formatFix(advice: Advice, { key }: ClusterState): string {
+  return formatAdvice(advice, key === '' ? undefined : toShellWord(key));
 }
 
-/**
- * Adapts the fix of one cluster to a message about several clusters with the same problem. It replaces that
- * cluster's key in `--cluster` with a placeholder, and tells the operator to repeat the commands for each
- * cluster.
- */
-export function extendToAllClusters(fix: string, key: string): string {
-  const general = fix.replaceAll(`--cluster ${toShellWord(key)}"`, '--cluster CLUSTER"');
-  return general === fix ? fix : `${general}. Repeat the commands with each of the clusters as CLUSTER`;
+/** Writes the fix for a message about several clusters. Returns undefined if the usual fix fits them all. */
+export function formatSharedFix(advice: Advice, { key }: ClusterState): string | undefined {
+  if (key === '' || typeof advice === 'string') return undefined;
+  return `${formatAdvice(advice, 'CLUSTER')}. Repeat the commands with each of the clusters as CLUSTER`;
 }

@@ -7,10 +7,10 @@ import {
   latestDrill,
   toFailure,
 } from '../../cluster/state/cluster-state.ts';
-import { meaningOf } from '../../errors.ts';
+import { advise, cli, meaningOf } from '../../errors.ts';
 import { errorOfTestResult, isDamage, needsUnsealKeys } from '../../storage/snapshots/markers.ts';
 import { addReload, withRetrySteps } from './fix.ts';
-import { type Problem, toProblem } from './problem.ts';
+import { type Cause, type Finding, toCause, toFinding } from './problem.ts';
 
 /** The jobs whose failure is a problem, each with the command that makes the daemon retry. */
 const REPORTED_JOBS = [
@@ -18,38 +18,39 @@ const REPORTED_JOBS = [
   { topic: 'verification', prefix: 'cannot verify stored snapshots: ', command: 'verify' },
 ] as const;
 
-export function* checkProcess(state: ClusterState): Generator<Problem> {
+export function* checkProcess(state: ClusterState): Generator<Finding> {
   const { process_failures = {}, destinations } = state;
   const { configuration: configurationFailure, secret_store, notify, listen } = process_failures;
 
   if (configurationFailure) {
-    const failure = { ...configurationFailure, advice: addReload(configurationFailure.advice, state) };
+    const invalid = toCause(configurationFailure);
+    const cause = { ...invalid, advice: addReload(invalid.advice, state) };
     // If the state has destinations, the daemon still runs with an earlier, valid configuration.
-    if (destinations.length > 0) yield toProblem('configuration', failure);
+    if (destinations.length > 0) yield toFinding('configuration', cause);
     else
-      yield toProblem('configuration', failure, {
+      yield toFinding('configuration', cause, {
         prefix: 'no snapshots because of an invalid configuration: ',
         level: 'failing',
       });
   }
 
-  if (secret_store) yield toProblem('secret_store', withRetrySteps(secret_store, state));
+  if (secret_store) yield toFinding('secret_store', withRetrySteps(secret_store, state));
   if (notify)
-    yield toProblem('notify', withRetrySteps(notify, state, 'check --send-alert'), {
+    yield toFinding('notify', withRetrySteps(notify, state, 'check --send-alert'), {
       prefix: 'cannot deliver alerts: ',
     });
   // The daemon retries listening within seconds, so the fix needs no command.
   if (listen)
-    yield toProblem('listen', withRetrySteps(listen, state), { prefix: 'cannot serve status and metrics: ' });
+    yield toFinding('listen', withRetrySteps(listen, state), { prefix: 'cannot serve status and metrics: ' });
 }
 
-export function* checkJobs(state: ClusterState): Generator<Problem> {
+export function* checkJobs(state: ClusterState): Generator<Finding> {
   for (const { topic, prefix, command } of REPORTED_JOBS) {
     const { failure, errors = {} } = state.jobs[topic] ?? {};
-    if (failure) yield toProblem(topic, withRetrySteps(failure, state, command), { prefix });
+    if (failure) yield toFinding(topic, withRetrySteps(failure, state, command), { prefix });
     for (const [destination, error] of Object.entries(errors)) {
-      if (isDamage(error)) yield toProblem('damaged', error, { destination, level: 'failing' });
-      else yield toProblem(topic, withRetrySteps(error, state, command), { prefix, destination });
+      if (isDamage(error)) yield toFinding('damaged', toCause(error), { destination, level: 'failing' });
+      else yield toFinding(topic, withRetrySteps(error, state, command), { prefix, destination });
     }
   }
 }
@@ -64,11 +65,11 @@ const CANARY_PREFIXES = {
  * Reports failed writes of the canary and the secrets next to it. A temporary error only counts from its
  * second run, because a single write can fail during any election.
  */
-export function* checkCanaryWrites(state: ClusterState): Generator<Problem> {
+export function* checkCanaryWrites(state: ClusterState): Generator<Finding> {
   for (const failure of state.canary_failures ?? []) {
     if (!failure.is_repeated && meaningOf(failure.code).isRetryable) continue;
     const prefix = CANARY_PREFIXES[failure.step];
-    yield toProblem('canary', withRetrySteps(failure, state, 'snapshot'), { prefix });
+    yield toFinding('canary', withRetrySteps(failure, state, 'snapshot'), { prefix });
   }
 }
 
@@ -76,19 +77,19 @@ export function* checkCanaryWrites(state: ClusterState): Generator<Problem> {
  * Reports a failure to remove temporary files. If a snapshot or a listing has failed, too, that problem
  * already shows the cause, so the cleanup is not reported.
  */
-export function* checkCleanup(state: ClusterState): Generator<Problem> {
+export function* checkCleanup(state: ClusterState): Generator<Finding> {
   const { jobs, destinations } = state;
   const { cleanup, snapshot } = jobs;
   if (!cleanup) return;
   const prefix = 'cannot remove temporary files: ';
   if (cleanup.failure && !snapshot?.failure)
-    yield toProblem('cleanup', withRetrySteps(cleanup.failure, state, 'check'), { prefix });
+    yield toFinding('cleanup', withRetrySteps(cleanup.failure, state, 'check'), { prefix });
   for (const { name, failure, reachable_since = '' } of destinations) {
     const error = cleanup.errors[name];
     // Ignore the error if the destination fails now, or if the cleanup began before the destination's last
     // outage ended. The outage explains the error.
     if (!error || failure || snapshot?.errors[name] || cleanup.started_at < reachable_since) continue;
-    yield toProblem('cleanup', withRetrySteps(error, state, 'check'), { prefix, destination: name });
+    yield toFinding('cleanup', withRetrySteps(error, state, 'check'), { prefix, destination: name });
   }
 }
 
@@ -97,7 +98,7 @@ export function* checkCleanup(state: ClusterState): Generator<Problem> {
  * reported even after a later drill at another destination, because that later drill does not show that the
  * damage is repaired.
  */
-export function* checkDrill({ node, jobs, destinations }: ClusterState): Generator<Problem> {
+export function* checkDrill({ node, jobs, destinations }: ClusterState): Generator<Finding> {
   const { ended_at = '', failure } = jobs.drill ?? {};
   const withDamage = destinations.filter(({ last_drill }) => last_drill?.error && isDamage(last_drill.error));
   const recorded = latestDrill(withDamage) ?? latestDrill(destinations);
@@ -110,20 +111,21 @@ export function* checkDrill({ node, jobs, destinations }: ClusterState): Generat
     // record. Without signatures, an attacker could put a command into that record, so only a plain host name
     // is shown.
     const host = /^[\w.-]+$/.test(recorded.by) ? recorded.by : 'the host of that drill';
-    yield toProblem('drill', withNextDrill(recordedFailure, host), { prefix });
-  } else if (failure) yield toProblem('drill', withNextDrill(failure, node), { prefix });
+    yield toFinding('drill', withNextDrill(recordedFailure, host), { prefix });
+  } else if (failure) yield toFinding('drill', withNextDrill(failure, node), { prefix });
 }
 
 /**
  * Adds the command for a new drill to the fix. Only a drill resolves the alert, and the next scheduled drill
  * can be weeks away.
  */
-function withNextDrill(failure: Failure, host: string): Failure {
+function withNextDrill(failure: Failure, host: string): Cause {
+  const cause = toCause(failure);
   // For a damaged copy, the error's own advice does not fit. It was written for a corrupt download from
   // Vault, not for a stored snapshot.
   const repair = isDamage(failure)
-    ? 'run "vault-snapshotd verify" on the leader to mark the damaged copy, and "vault-snapshotd snapshot" to get an intact one'
-    : failure.advice;
+    ? advise`run ${cli('verify')} on the leader to mark the damaged copy, and ${cli('snapshot')} to get an intact one`
+    : cause.advice;
   const keys = needsUnsealKeys(failure) ? ' --keys -' : '';
-  return { ...failure, advice: `${repair}. Then run "vault-snapshotd drill${keys}" on ${host}` };
+  return { ...cause, advice: advise`${repair}. Then run ${cli(`drill${keys}`)} on ${host}` };
 }

@@ -1,41 +1,41 @@
 import { formatDuration, formatTime, MINUTE_MS } from '../../base/units.ts';
 import type { ClusterState } from '../../cluster/state/cluster-state.ts';
 import { withRetrySteps } from './fix.ts';
-import { type Problem, toProblem } from './problem.ts';
+import { type Finding, toFinding } from './problem.ts';
 
 /** Checks the Vault token, the keys and the clock of this node. */
-export function* checkNode(state: ClusterState): Generator<Problem> {
+export function* checkNode(state: ClusterState): Generator<Finding> {
   yield* checkToken(state);
   yield* checkKeys(state);
   yield* checkClock(state);
 }
 
-function* checkToken(state: ClusterState): Generator<Problem> {
+function* checkToken(state: ClusterState): Generator<Finding> {
   const { node, role, vault } = state;
   if (!vault.token_failure) return;
   const failure = withRetrySteps(vault.token_failure, state);
   const expiresAt = vault.token_expires_at;
   if (expiresAt) {
     const expires = expiresAt <= state.at ? 'has expired' : `expires at ${formatTime(new Date(expiresAt))}`;
-    yield toProblem('token', failure, { prefix: `Vault token on ${node} ${expires}: ` });
+    yield toFinding('token', failure, { prefix: `Vault token on ${node} ${expires}: ` });
   } else if (role === 'standby') {
     // A standby that cannot log in is reported, because it can become the leader at any time. The leader
     // needs no such problem, because its failed snapshots already show the cause.
-    yield toProblem('token', failure, { prefix: `${node} cannot log in to Vault: ` });
+    yield toFinding('token', failure, { prefix: `${node} cannot log in to Vault: ` });
   }
 }
 
-function* checkKeys(state: ClusterState): Generator<Problem> {
+function* checkKeys(state: ClusterState): Generator<Finding> {
   if (!state.key_failure) return;
   const prefix = `${state.node} cannot sign or encrypt snapshots if it becomes the leader: `;
-  yield toProblem('access', withRetrySteps(state.key_failure, state), { prefix });
+  yield toFinding('access', withRetrySteps(state.key_failure, state), { prefix });
 }
 
-function* checkClock({ node, at: checkedAt, vault }: ClusterState): Generator<Problem> {
+function* checkClock({ node, at: checkedAt, vault }: ClusterState): Generator<Finding> {
   const skewMs = Math.abs(vault.skew_ms ?? 0);
   if (skewMs > MINUTE_MS) {
-    const message = `clock skew between Vault and ${node}: ${formatDuration(skewMs)}`;
+    const fact = `clock skew between Vault and ${node}: ${formatDuration(skewMs)}`;
     const advice = 'correct the wrong clock: snapshot names and retention depend on the time';
-    yield toProblem('clock', { code: 'failed', message, advice, since: checkedAt });
+    yield toFinding('clock', { code: 'failed', fact, advice, since: checkedAt });
   }
 }

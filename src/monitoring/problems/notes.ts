@@ -3,8 +3,9 @@ import { BREAK_WINDOW_MS, describeSign, recentBreaks, showsClone } from '../../c
 import { lastSnapshot } from '../../cluster/due.ts';
 import { type ClusterState, type DestinationState, latestDrill } from '../../cluster/state/cluster-state.ts';
 import { describePolicy } from '../../configuration/keys/retention.ts';
+import { cli } from '../../errors.ts';
 import { timeOfFile } from '../../snapshot/name.ts';
-import { limitToCluster } from './fix.ts';
+import { formatFix } from './fix.ts';
 
 /** Says why destinations keep more snapshots than the setting `retain` asks for. That is no problem. */
 export function describeExtraRetention(state: ClusterState, now: Date): readonly string[] {
@@ -18,7 +19,7 @@ function describeLowerRetain({ catalog }: DestinationState, state: ClusterState)
   if (!catalog?.retain || !catalog.lower_retain) return undefined;
   const { retain, node, applies_at } = catalog.lower_retain;
   const change = `"retain" on ${node} keeps ${describePolicy(retain)} instead of ${describePolicy(catalog.retain)}`;
-  const command = limitToCluster('"vault-snapshotd prune"', state);
+  const command = formatFix(cli('prune'), state);
   return `${change}. That applies from ${formatTime(new Date(applies_at))}, or when you run ${command} there`;
 }
 

@@ -1,6 +1,7 @@
 import * as v from 'valibot';
 import { DateString, ErrorCodeSchema, type Parsed } from '../../base/schema.ts';
 import type { Failure } from '../../cluster/state/cluster-state.ts';
+import { type Advice, type ErrorParts, formatMessage, partsOf } from '../../errors.ts';
 import type { Topic } from './topics.ts';
 
 /** Something that is wrong, with its fix. */
@@ -22,25 +23,32 @@ export const ProblemSchema = v.object({
 
 export type Problem = Parsed<typeof ProblemSchema>;
 
-interface ProblemDetails extends Partial<Pick<Problem, 'destination' | 'level' | 'count'>> {
-  /** The text to put before the message of the failure. */
+/** A problem whose fix is not written yet, because its commands depend on who gets it. */
+export interface Finding extends Omit<Problem, 'fix'> {
+  readonly advice: Advice;
+}
+
+export interface Cause extends ErrorParts, Pick<Failure, 'code' | 'since'> {}
+
+export function toCause(failure: Failure): Cause {
+  return { ...partsOf(failure), code: failure.code, since: failure.since };
+}
+
+interface FindingDetails extends Partial<Pick<Problem, 'destination' | 'level' | 'count'>> {
+  /** The text to put before the cause. */
   readonly prefix?: string;
 }
 
-/**
- * Turns a failure into a problem. By default, it is about the whole cluster and has the level `attention`.
- */
-export function toProblem(
+/** By default, a finding is about the whole cluster and has the level `attention`. */
+export function toFinding(
   topic: Topic,
-  failure: Failure,
-  { prefix = '', ...details }: ProblemDetails = {},
-): Problem {
-  const { code, message, advice: fix, since } = failure;
-  // Many errors begin with the name of the destination or with "vault". Remove that beginning, because the
-  // description of the problem already names the destination or Vault.
-  const subject = `${details.destination ?? 'vault'}: `;
-  const fact = message.startsWith(subject) ? message.slice(subject.length) : message;
-  return { topic, level: 'attention', ...details, code, message: `${prefix}${fact}`, since, fix };
+  cause: Cause,
+  { prefix = '', ...details }: FindingDetails = {},
+): Finding {
+  const { code, advice, since } = cause;
+  // The description of a problem already names its destination, or Vault.
+  const message = `${prefix}${formatMessage(cause, details.destination ?? 'vault')}`;
+  return { topic, level: 'attention', ...details, code, message, since, advice };
 }
 
 /** Describes a problem in one line, which begins with its destination if it has one. */

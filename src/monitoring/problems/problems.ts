@@ -6,7 +6,7 @@
 // - `snapshot-problems.ts` checks that new snapshots arrive. `destination-problems.ts` checks the stored
 //   snapshots, which can be missing or damaged. `job-problems.ts` and `node-problems.ts` check the rest.
 // - `advice.ts` writes the fixes for missing and damaged snapshots. `fix.ts` adds the steps that many fixes
-//   share, such as a reload.
+//   share, such as a reload, and turns a fix into text.
 // - `topics.ts` says when an alert is sent and resolved, and `reporter.ts` says which node sends it.
 // - `notes.ts` writes the lines of the status that are not problems.
 //
@@ -16,15 +16,23 @@ import { formatCount, formatDuration } from '../../base/units.ts';
 import { lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState } from '../../cluster/state/cluster-state.ts';
 import { checkDestinationContents, checkMassDeletions } from './destination-problems.ts';
-import { limitToCluster } from './fix.ts';
+import { formatFix } from './fix.ts';
 import { checkCanaryWrites, checkCleanup, checkDrill, checkJobs, checkProcess } from './job-problems.ts';
 import { checkNode } from './node-problems.ts';
-import { formatRemainder, listNames, type Problem, sentenceOf } from './problem.ts';
+import { type Finding, formatRemainder, listNames, type Problem, sentenceOf } from './problem.ts';
 import { visibleDestinations } from './reporter.ts';
 import { checkSnapshots } from './snapshot-problems.ts';
 
 /** Returns all problems of a cluster, worst first. The result only depends on the state and the time. */
 export function findProblems(state: ClusterState, now: Date): readonly Problem[] {
+  return runChecks(state, now).map((finding) => toProblem(finding, state));
+}
+
+export function toProblem({ advice, ...finding }: Finding, state: ClusterState): Problem {
+  return { ...finding, fix: formatFix(advice, state) };
+}
+
+export function runChecks(state: ClusterState, now: Date): readonly Finding[] {
   // The checks run in order of importance. If several checks find a problem with the same topic and
   // destination, only the first of those problems is kept.
   const findings = [
@@ -38,10 +46,10 @@ export function findProblems(state: ClusterState, now: Date): readonly Problem[]
     ...checkDrill(state),
     ...checkNode(state),
   ];
-  const problems = new Map<string, Problem>();
+  const problems = new Map<string, Finding>();
   for (const problem of findings) {
     const key = `${problem.topic}/${problem.destination ?? ''}`;
-    if (!problems.has(key)) problems.set(key, { ...problem, fix: limitToCluster(problem.fix, state) });
+    if (!problems.has(key)) problems.set(key, problem);
   }
 
   const { failing = [], attention = [] } = Object.groupBy(problems.values(), ({ level }) => level);

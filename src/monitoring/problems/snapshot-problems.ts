@@ -1,9 +1,9 @@
 import { formatTime } from '../../base/units.ts';
 import { isOverdue, lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState, DestinationState, Failure } from '../../cluster/state/cluster-state.ts';
-import { meaningOf } from '../../errors.ts';
+import { advise, cli, meaningOf } from '../../errors.ts';
 import { withRetrySteps } from './fix.ts';
-import { type Problem, toProblem } from './problem.ts';
+import { type Cause, type Finding, toFinding } from './problem.ts';
 import { reportsForCluster, visibleDestinations } from './reporter.ts';
 
 /**
@@ -11,7 +11,7 @@ import { reportsForCluster, visibleDestinations } from './reporter.ts';
  * `destination-problems.ts`. Each cause becomes one problem. For example, a sealed Vault also makes runs fail
  * and snapshots overdue, but only the sealed Vault is reported.
  */
-export function* checkSnapshots(state: ClusterState, now: Date): Generator<Problem> {
+export function* checkSnapshots(state: ClusterState, now: Date): Generator<Finding> {
   const { node, role, vault, jobs } = state;
   // A former leader still has the failures of its snapshot runs in its state. They only count while this node
   // is the leader.
@@ -45,11 +45,11 @@ export function* checkSnapshots(state: ClusterState, now: Date): Generator<Probl
     const cause = withRetrySteps(vault.failure, state);
     const prefix = `Vault on ${node}: `;
     if (overdue.length > 0)
-      yield toProblem('vault', cause, { prefix: `${gap}: ${prefix}`, level: 'failing' });
-    else yield toProblem('vault', cause, { prefix });
+      yield toFinding('vault', cause, { prefix: `${gap}: ${prefix}`, level: 'failing' });
+    else yield toFinding('vault', cause, { prefix });
   } else if (snapshotJob?.failure) {
     const cause = withRetrySteps(snapshotJob.failure, state, 'snapshot');
-    yield toProblem('snapshots', cause, { prefix: `${gap}: `, level: 'failing' });
+    yield toFinding('snapshots', cause, { prefix: `${gap}: `, level: 'failing' });
   } else if (role === 'leader') {
     for (const destination of overdue) yield describeSlowSnapshot(destination);
   } else if (role !== 'unknown') {
@@ -61,13 +61,13 @@ export function* checkSnapshots(state: ClusterState, now: Date): Generator<Probl
  * Reports the destinations that this standby cannot use because of its own credentials or settings. No other
  * node can see that, so it gets the topic `access`, which each node reports itself.
  */
-function* checkStandbyAccess(state: ClusterState): Generator<Problem> {
+function* checkStandbyAccess(state: ClusterState): Generator<Finding> {
   const prefix = `${state.node} cannot store snapshots if it becomes the leader: `;
   for (const destination of state.destinations) {
     const { name, failure } = destination;
     // A listing can need the signing key, too. The problem about that key then already shows the cause.
     if (!failure || !lacksAccess(destination) || failure.code === state.key_failure?.code) continue;
-    yield toProblem('access', withRetrySteps(withoutPath(failure), state), { prefix, destination: name });
+    yield toFinding('access', withoutPath(withRetrySteps(failure, state)), { prefix, destination: name });
   }
 }
 
@@ -77,12 +77,12 @@ function lacksAccess({ failure }: DestinationState): boolean {
   return failure.code === 'secret_unavailable' || !meaningOf(failure.code).isRetryable;
 }
 
-/** Matches the directory or file in a message like `aws: backups/raft_snapshot-1.snap: access denied`. */
-const PATH_BEFORE_CAUSE = /(?<=^\S+: )\S*(\/|(raft_snapshot|probe)-\S+): /;
+/** Matches a directory, or a file whose name is different in each attempt. */
+const UNHELPFUL_PATH = /\/$|(raft_snapshot|probe)-/;
 
-/** Removes the path from the message, so that the alert begins with the cause. */
-function withoutPath(failure: Failure): Failure {
-  return { ...failure, message: failure.message.replace(PATH_BEFORE_CAUSE, '') };
+/** Leaves out a path that does not help to find the cause, so that the alert begins with the cause. */
+function withoutPath(cause: Cause): Cause {
+  return UNHELPFUL_PATH.test(cause.path ?? '') ? { ...cause, path: undefined } : cause;
 }
 
 /** Describes a destination that cannot be listed, or where the upload has failed. */
@@ -91,13 +91,12 @@ function describeFailedDestination(
   { failure, hasUploadFailed }: { readonly failure: Failure; readonly hasUploadFailed: boolean },
   state: ClusterState,
   now: Date,
-): Problem {
+): Finding {
   const { name } = destination;
-  const cause = withoutPath(failure);
   if (hasUploadFailed) {
     // The next attempt to upload can be an hour away, so the fix includes the command that retries now.
     const prefix = `${describeGap([destination])}: `;
-    return toProblem('snapshots', withRetrySteps(cause, state, 'snapshot'), {
+    return toFinding('snapshots', withoutPath(withRetrySteps(failure, state, 'snapshot')), {
       prefix,
       destination: name,
       level: 'failing',
@@ -106,7 +105,7 @@ function describeFailedDestination(
 
   // A failed listing is retried every minute, so the fix needs no command.
   const level = isOverdue(destination, now) ? 'failing' : 'attention';
-  return toProblem('snapshots', withRetrySteps(cause, state), {
+  return toFinding('snapshots', withoutPath(withRetrySteps(failure, state)), {
     prefix: 'cannot list snapshots: ',
     destination: name,
     level,
@@ -146,18 +145,18 @@ function describeGap(destinations: readonly DestinationState[]): string {
 /**
  * Describes an overdue snapshot on the leader. No failure is on record, so the run must still be in progress.
  */
-function describeSlowSnapshot(destination: DestinationState): Problem {
-  const message = `${describeGap([destination])}: one is in progress`;
+function describeSlowSnapshot(destination: DestinationState): Finding {
+  const fact = `${describeGap([destination])}: one is in progress`;
   const advice = "if it takes too long, check this daemon's log";
-  const failure = { code: 'stale', message, advice, since: destination.overdue_at } as const;
-  return toProblem('snapshots', failure, { destination: destination.name });
+  const cause = { code: 'stale', fact, advice, since: destination.overdue_at } as const;
+  return toFinding('snapshots', cause, { destination: destination.name });
 }
 
 /**
  * Describes an overdue snapshot on a standby or a watcher, which cannot see the cause. All standbys use the
  * same text.
  */
-function describeInactiveLeader(destination: DestinationState, state: ClusterState, now: Date): Problem {
+function describeInactiveLeader(destination: DestinationState, state: ClusterState, now: Date): Finding {
   const { name, due_at: since } = destination;
   const { reason, leader_tried_at: triedAt } = state;
   const gap = describeGap([destination]);
@@ -165,13 +164,12 @@ function describeInactiveLeader(destination: DestinationState, state: ClusterSta
   // The standby only knows that the leader's daemon has stopped writing the canary, the secret in Vault that
   // it updates at each attempt. That also happens if the daemon runs, but cannot log in or does not trust
   // Vault's certificate. So the message names both causes.
-  const message = hasStopped ? `${gap}: the leader's daemon has stopped or cannot use Vault` : gap;
-  const steps =
-    'run "vault-snapshotd status" on the leader to see the cause, and start its daemon if none is running';
-  const fix = hasStopped ? `${steps} (${reason})` : steps;
+  const fact = hasStopped ? `${gap}: the leader's daemon has stopped or cannot use Vault` : gap;
+  const steps = advise`run ${cli('status')} on the leader to see the cause, and start its daemon if none is running`;
+  const fix = hasStopped ? advise`${steps} (${reason})` : steps;
   const lastActivity = triedAt
     ? `Its daemon last tried to take a snapshot at ${formatTime(new Date(triedAt))}`
     : 'Its daemon might have stopped, or cannot store snapshots';
-  const failure = { code: 'stale', message, advice: `${fix}. ${lastActivity}`, since } as const;
-  return toProblem('snapshots', failure, { destination: name, level: 'failing' });
+  const cause = { code: 'stale', fact, advice: advise`${fix}. ${lastActivity}`, since } as const;
+  return toFinding('snapshots', cause, { destination: name, level: 'failing' });
 }

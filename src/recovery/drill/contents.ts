@@ -9,7 +9,7 @@ import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError } f
 import { verifyArchive } from '../../snapshot/archive/archive.ts';
 import { findSealedNamespace } from '../../snapshot/barrier/sealed-namespaces.ts';
 import { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
-import { NO_CANARY_NOTE } from '../../snapshot/manifest.ts';
+import { isSavedByRecovery } from '../../snapshot/manifest.ts';
 import { KeyListResponse } from '../../vault/api.ts';
 import { type CanaryPath, readCanary, withCanaryNamespace } from '../../vault/canary.ts';
 import { parseResponse } from '../../vault/errors.ts';
@@ -57,7 +57,7 @@ export function findExpectedCanary({ loaded }: Recovery, { name, manifest }: Sna
   const { canary } = loaded.values;
   // A safety snapshot is taken without writing the canary first.
   const isSafetySnapshot =
-    manifest?.reason === 'before a restore' || manifest?.notes.includes(NO_CANARY_NOTE);
+    manifest?.reason === 'before a restore' || (manifest && isSavedByRecovery(manifest));
   if (!canary || isSafetySnapshot) return undefined;
 
   const expected = manifest?.canary;

@@ -9,7 +9,7 @@ import type { ScheduleRule } from '../../base/time/schedule.ts';
 import { STARTED_BY_DAEMON_VARIABLE } from '../../base/users/trusted-file.ts';
 import type { Job } from '../../cluster/jobs/job.ts';
 import { latestDrill } from '../../cluster/state/cluster-state.ts';
-import { SnapshotError, throwIfAborted } from '../../errors.ts';
+import { advise, cli, SnapshotError, throwIfAborted } from '../../errors.ts';
 
 interface DrillJobOptions {
   readonly rule: ScheduleRule;
@@ -70,7 +70,7 @@ function findWorstError(output: string): SnapshotError | undefined {
   const result = tryParse(DrillOutputSchema, parseJson(output));
   if (!result)
     return new SnapshotError('failed', 'the drill returned no result', {
-      advice: 'run "vault-snapshotd drill"',
+      advice: advise`run ${cli('drill')}`,
     });
   for (const { code, message, fix, stack } of result.problems)
     if (code) return new SnapshotError(code, message, { advice: fix, trace: stack });

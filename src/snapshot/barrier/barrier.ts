@@ -174,7 +174,7 @@ export function distinctShares(keys: readonly Secret[]): readonly Buffer[] {
 }
 
 function wrongKeysError(message: string): SnapshotError {
-  return new SnapshotError('wrong_unseal_keys', `archive: ${message}`);
+  return new SnapshotError('wrong_unseal_keys', message, { subject: 'archive' });
 }
 
 /** Returns undefined if the unseal key is wrong. */
@@ -208,7 +208,8 @@ function parsePlaintext<Schema extends v.GenericSchema>(schema: Schema, name: st
 
 /** Returns the error for data that is authentic, but from a server version whose format we do not support. */
 export function unknownFormatError(what: string): SnapshotError {
-  return new SnapshotError('check_failed', `archive: ${what} has an unknown format`, {
+  return new SnapshotError('check_failed', `${what} has an unknown format`, {
+    subject: 'archive',
     advice: 'run "vault-snapshotd shell", which reads it with a real server',
   });
 }

@@ -7,7 +7,7 @@ import { hash } from 'node:crypto';
 import * as v from 'valibot';
 import { Timestamp } from '../../base/schema.ts';
 import type { Secret } from '../../base/secret.ts';
-import { hasCode, SnapshotError } from '../../errors.ts';
+import { formatMessage, hasCode, SnapshotError } from '../../errors.ts';
 import { parseSeal, SEAL_CONFIG_KEY, WRAPPED_ROOT_KEY } from '../archive/archive-contents.ts';
 import { DisplayText, parseFields, parseRecord } from '../record-fields.ts';
 import { openBarrier, type SealedArchive } from './barrier.ts';
@@ -101,7 +101,7 @@ export function replaceKms(
       return replaced;
     } catch (error) {
       if (!hasCode(error, 'wrong_unseal_keys', 'archive_corrupt')) throw error;
-      const reason = error.message.replace('archive: ', '');
+      const reason = formatMessage(error, 'archive');
       failures.push(`the emergency kit of "${kit.cluster}" from ${kit.made_at.slice(0, 10)}: ${reason}`);
     }
   }

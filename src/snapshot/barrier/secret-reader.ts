@@ -198,12 +198,12 @@ export class SecretReader {
     for (const path of this.#options.paths) {
       const namespace = findSealedNamespace(this.sealedNamespaces, path);
       if (namespace === undefined) continue;
-      const message = `${path}: cannot be decrypted, because the namespace ${namespace} has its own seal`;
+      const fact = `cannot be decrypted, because the namespace ${namespace} has its own seal`;
       const open = 'run "vault-snapshotd shell --before TIME" with a time when it existed';
       const unseal = `run "${formatUnsealCommand(namespace)}" with the keys of that namespace`;
       const guide = 'docs/openbao.md#namespaces-with-their-own-unseal-keys';
       const advice = `${open}. There, ${unseal}, and copy it: see ${guide}`;
-      throw new SnapshotError('check_failed', message, { advice });
+      throw new SnapshotError('check_failed', fact, { subject: path, advice });
     }
   }
 

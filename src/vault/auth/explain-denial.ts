@@ -1,5 +1,6 @@
 import { hasCode, type SnapshotError } from '../../errors.ts';
 import * as api from '../api.ts';
+import { hasCondition } from '../errors.ts';
 import type { Server } from '../http/server.ts';
 import type { TokenInfo } from './login.ts';
 
@@ -28,7 +29,7 @@ export async function explainDenial(
   // A denied lookup does not prove that the token is invalid, because a valid token without the "default"
   // policy cannot look itself up either. But if we know its TTL, an earlier lookup has worked, so the token
   // must have expired or been revoked since.
-  const isCertain = ttlMs > 0 || denial.message.includes('invalid token');
+  const isCertain = ttlMs > 0 || hasCondition(denial, 'invalid token');
   const advice = isCertain
     ? REPLACE_TOKEN_ADVICE
     : `${REPLACE_TOKEN_ADVICE}. If it is still valid, ${denial.advice}`;

@@ -6,6 +6,7 @@ import { toOneLine } from '../../base/text/one-line.ts';
 import { authMethodOf, type LoginSettings } from '../../configuration/login.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import * as api from '../api.ts';
+import { vaultError } from '../errors.ts';
 import type { RunCommand, Server } from '../http/server.ts';
 import { AUTH_METHODS, type LoginRequest } from './auth-methods.ts';
 
@@ -90,9 +91,7 @@ export async function authenticate(
   if (token === '') {
     const reason = 'no token in the response, probably because Vault requires MFA';
     const advice = 'exempt this role from the MFA login enforcement';
-    throw new SnapshotError('vault_login_failed', `vault: auth/${request.mount}/login: ${reason}`, {
-      advice,
-    });
+    throw vaultError('vault_login_failed', reason, { path: `auth/${request.mount}/login`, advice });
   }
   const ttlMs = auth.lease_duration * 1000;
   return { token: new Secret(token), isFromLogin: true, ttlMs, remainingMs: ttlMs, isRenewable };
@@ -103,13 +102,13 @@ export async function authenticate(
  * are.
  */
 function toLoginError(error: unknown): unknown {
-  const { httpStatus: status = 0, code, message, cause } = toSnapshotError(error);
+  const { httpStatus: status = 0, code, subject, path, fact, cause } = toSnapshotError(error);
   if (![400, 401, 403, 404, 405].includes(status) || code === 'vault_unreachable') return error;
   const isNotMounted = status === 404 || status === 405;
   const advice = isNotMounted
     ? 'enable the auth method, or correct "vault_auth_path": "vault auth list" shows all paths'
     : undefined;
-  return new SnapshotError('vault_login_failed', message, { cause, advice });
+  return new SnapshotError('vault_login_failed', fact, { subject, path, cause, advice });
 }
 
 const UNKNOWN_LIFETIME = { isFromLogin: false, ttlMs: 0, remainingMs: 0, isRenewable: false } as const;
@@ -158,7 +157,7 @@ async function unwrap(
   if (cachedSecretId !== undefined) return cachedSecretId;
 
   const wrappingError = (reason: string, advice = REPLACED_ADVICE) =>
-    new SnapshotError('vault_login_failed', `vault: the wrapped secret_id ${reason}`, { advice });
+    vaultError('vault_login_failed', `the wrapped secret_id ${reason}`, { advice });
   const run: RunCommand = (command) =>
     server.run(command, signal).catch((error: unknown) => {
       if (![400, 403].includes(toSnapshotError(error).httpStatus ?? 0)) throw error;

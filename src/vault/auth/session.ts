@@ -16,8 +16,9 @@ import type { Secret } from '../../base/secret.ts';
 import { type Clock, waitFor } from '../../base/time/clock.ts';
 import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
 import { authMethodOf, authMethodRulesOf, type LoginSettings } from '../../configuration/login.ts';
-import { hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
+import { hasCode, ignoreCodes, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import * as api from '../api.ts';
+import { vaultError } from '../errors.ts';
 import type { RunCommand, Server, VaultRequest } from '../http/server.ts';
 import { explainDenial } from './explain-denial.ts';
 import { explainRejection } from './explain-rejection.ts';
@@ -276,8 +277,7 @@ export class Session {
 
   /** Logs in. Concurrent callers share one login, which continues even if a caller's signal aborts. */
   async #login(signal: AbortSignal): Promise<ActiveToken> {
-    if (this.#stop.signal.aborted && !this.#pendingLogin)
-      throw new SnapshotError('stopped', 'vault: session closed');
+    if (this.#stop.signal.aborted && !this.#pendingLogin) throw vaultError('stopped', 'session closed');
     this.#pendingLogin ??= this.#startLogin(NEVER_ABORTED).finally(() => {
       this.#pendingLogin = undefined;
     });
@@ -294,8 +294,8 @@ export class Session {
     const backoff = this.#backoff?.credentialsHash === credentialsHash ? this.#backoff : undefined;
     const waitMs = (backoff?.untilMs ?? 0) - clock.monotonicMs();
     if (backoff && waitMs > 0) {
-      const message = `${backoff.error.message}; next login attempt in ${Math.ceil(waitMs / 1000)} s`;
-      throw backoff.error.reworded({ message });
+      const fact = `${backoff.error.fact}; next login attempt in ${Math.ceil(waitMs / 1000)} s`;
+      throw backoff.error.reworded({ fact });
     }
 
     try {
@@ -372,7 +372,7 @@ export class Session {
     if (isRenewable) await this.#renew(active, signal);
     else if (isFromLogin) await this.#replace(active, signal);
     else
-      throw new SnapshotError('vault_denied', 'vault: the token cannot be renewed', {
+      throw vaultError('vault_denied', 'the token cannot be renewed', {
         advice: 'replace it with a new token',
       });
     return PAUSE_AFTER_RENEWAL_MS;

@@ -5,6 +5,7 @@
 // they are encoded.
 
 import { SnapshotError, tryOrUndefined } from '../../errors.ts';
+import { vaultError } from '../errors.ts';
 
 /** Matches control characters, lone surrogates, and the character that replaces bytes that are not UTF-8. */
 const UNPRINTABLE = /[\p{Cc}\p{Cs}\uFFFD]/u;
@@ -47,7 +48,8 @@ export function isSafeName(name: string): boolean {
 }
 
 export function unsafeNameError(path: string): SnapshotError {
-  return new SnapshotError('refused', `${path}: skipped, because this name is not safe in a request`, {
+  return new SnapshotError('refused', 'skipped, because this name is not safe in a request', {
+    subject: path,
     advice: 'if you need this item, see docs/recover.md#skipped-names',
   });
 }
@@ -63,16 +65,11 @@ export function requireSafeRequest(request: {
   const [path = ''] = request.path.split('?', 1);
   const decoded = tryOrUndefined(() => decodeURIComponent(path)) ?? '';
   const isSafePath = isSafeName(decoded.replace(/\/$/, '')) && !/[#\\]|\{\{/.test(request.path);
-  if (!isSafePath)
-    throw new SnapshotError('refused', 'vault: the path of a request is not safe', UNSAFE_REQUEST_OPTIONS);
+  if (!isSafePath) throw vaultError('refused', 'the path of a request is not safe', UNSAFE_REQUEST_OPTIONS);
 
   const { namespace = '' } = request;
   if (UNPRINTABLE.test(namespace) || hasDotSegment(namespace))
-    throw new SnapshotError(
-      'refused',
-      'vault: the namespace of a request is not safe',
-      UNSAFE_REQUEST_OPTIONS,
-    );
+    throw vaultError('refused', 'the namespace of a request is not safe', UNSAFE_REQUEST_OPTIONS);
 }
 
 const UNSAFE_REQUEST_OPTIONS = {

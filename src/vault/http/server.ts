@@ -18,7 +18,7 @@ import {
   describeBody,
   type ErrorResponse,
   parseResponse,
-  RESPONSE_TOO_LONG,
+  responseTooLongError,
   toResponseError,
   toVaultError,
   unreachableError,
@@ -210,8 +210,7 @@ export class Server {
     const { token, namespace, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
     requireSafeRequest({ path, namespace });
     const { address } = this.endpoint;
-    const timeoutError = () =>
-      unreachableError(`${address}: no complete response within ${timeoutMs / 1000} s`);
+    const timeoutError = () => unreachableError(address, `no complete response within ${timeoutMs / 1000} s`);
     try {
       const response = await withTimeout(signal, timeoutMs, timeoutError, (timeoutSignal) =>
         this.#exchange(request, timeoutSignal),
@@ -224,7 +223,7 @@ export class Server {
         throw toResponseError(response, { path, token, ...(json && { body: json }) });
       if (isRecord(body)) return body;
       if (body === '') return {};
-      throw unreachableError(`${path}: ${describeBody(body)} instead of JSON`);
+      throw unreachableError(path, `${describeBody(body)} instead of JSON`);
     } catch (error) {
       throwIfAborted(signal);
       throw toVaultError(error, address);
@@ -237,7 +236,7 @@ export class Server {
     const request = { method, url, headers: allHeaders, body: json && JSON.stringify(json) };
     const response = await this.#connections.send(request, signal);
     const { text, isComplete } = await readText(response, MAX_RESPONSE_BYTES);
-    if (!isComplete) throw unreachableError(`${url.pathname}: ${RESPONSE_TOO_LONG}`);
+    if (!isComplete) throw responseTooLongError(url.pathname);
     const serverTimeMs = Date.parse(response.headers.date ?? '');
     if (!Number.isNaN(serverTimeMs)) this.skewMs = Date.now() - serverTimeMs;
     return { statusCode: response.status, body: parseBody(text) };

@@ -88,7 +88,8 @@ describe('the subject of an error', () => {
 });
 
 describe('the parts of an error', () => {
-  const advice = advise`free ${2} GB, then run ${cli('prune')}`;
+  const advice = advise`free ${2} GB,
+    then run ${cli('prune')}`;
   const error = new SnapshotError('storage_failed', 'full', { subject: 'nas', path: 'a.snap', advice });
 
   it('leave out what the reader already knows', () => {

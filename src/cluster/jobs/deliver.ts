@@ -195,7 +195,8 @@ async function updateAlias(
     const cause = toSnapshotError(thrown);
     const error = cause.reworded({
       message: `${what} ${baseName(subject)}: ${formatMessage(cause, storage.name, subject)}`,
-      advice: advise`${cause.parts.advice}. Then run ${cli('snapshot')}. Until then, do not restore from ${baseName(subject)}`,
+      advice: advise`${cause.parts.advice}. Then run ${cli('snapshot')}. Until then,
+        do not restore from ${baseName(subject)}`,
     });
     logOutdatedAlias(log, { key: subject, err: error });
     return error;

@@ -186,12 +186,14 @@ function createVerifier(cluster: Cluster, reads: Semaphore, signal: AbortSignal)
     reads.run(signal, () => verifyStored(cluster, destination, name, signal));
 }
 
-const DAMAGE_ADVICE = advise`do not restore it. If ${cli('list')} shows an intact copy elsewhere, delete this one and run ${cli('copy')}`;
+const DAMAGE_ADVICE = advise`do not restore it. If ${cli('list')} shows an intact copy elsewhere,
+  delete this one and run ${cli('copy')}`;
 const KEY_ADVICE =
   'the encryption key has changed, and a restore needs the new secret key. If you have changed it, ' +
   'add that key to "identity". If not, correct "encrypt" on the hosts that take the snapshots, ' +
   'and take a new one';
-const STATIC_DAMAGE_ADVICE = advise`do not restore it. Run ${cli('snapshot')} on the leader to replace it, then ${cli('verify')}`;
+const STATIC_DAMAGE_ADVICE = advise`do not restore it. Run ${cli('snapshot')} on the leader to replace it,
+  then ${cli('verify')}`;
 
 export interface VerifyOptions extends Pick<VerifySnapshotOptions, 'onBytes'> {
   /** Whether to store the result in a marker file at the destination, where other hosts see it. */

@@ -77,7 +77,8 @@ export function adviseForDamaged(
  */
 function deferToDaemon(advice: Advice, state: ClusterState): Advice {
   if (!isWatcherService(state)) return advice;
-  return advise`if the daemon also reports this, follow its fix, because it might have a copy that the watcher cannot see. Otherwise, ${advice}`;
+  return advise`if the daemon also reports this, follow its fix, because it might have a copy that the watcher
+    cannot see. Otherwise, ${advice}`;
 }
 
 /**
@@ -97,7 +98,8 @@ function adviseVersions(
   // The watcher's host has no `snapshot.json`, and its unit reads this file instead.
   const isWatcherUnit = state.role === 'watcher' && state.supervisor === 'systemd';
   const configFlag = isWatcherUnit ? ' --config /etc/vault.d/watch.json' : '';
-  return advise`so run ${cli(`list --deleted${destinationFlag}${configFlag}`)} to see whether the bucket has intact older versions, and undelete those (docs/providers.md)`;
+  return advise`so run ${cli(`list --deleted${destinationFlag}${configFlag}`)} to see whether the bucket has
+    intact older versions, and undelete those (docs/providers.md)`;
 }
 
 /**

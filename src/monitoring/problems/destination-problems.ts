@@ -79,7 +79,10 @@ function* checkClone(destination: DestinationState, state: ClusterState): Genera
   if (!showsClone(breaks)) return;
   const hosts = listNames([...new Set(breaks.map(({ node }) => node))].sort());
   const fact = `a clone of this cluster stores snapshots here too, so retention is paused (noticed at snapshots from ${hosts})`;
-  const advice = advise`stop the clone or give it its own prefix. Then run ${cli('snapshot')} on the original's leader, and ${acceptCommand('clone', [destination], state)}. ${cli('list')} shows the host of each snapshot. If you delete those of the clone, also run ${acceptCommand('missing', [destination], state)}`;
+  const advice = advise`stop the clone or give it its own prefix. Then run ${cli('snapshot')} on the
+    original's leader, and ${acceptCommand('clone', [destination], state)}.
+    ${cli('list')} shows the host of each snapshot. If you delete those of the clone,
+    also run ${acceptCommand('missing', [destination], state)}`;
   const since = toTime(timeOfFile(breaks[0]!.name));
   yield toFinding('clone', { code: 'suspicious', fact, advice, since }, { destination: destination.name });
 }
@@ -145,7 +148,8 @@ function* checkSuspicious(destination: DestinationState, state: ClusterState): G
   // backups.
   const advice = isFromOtherCluster
     ? advise`${addRetry(SEPARATE_CLUSTERS, state, 'check')}. ${acceptIfMissing(destination, state)}`
-    : advise`${addRetry('find out where it comes from, then move or delete it', state, 'check')}. Retention keeps it until then`;
+    : advise`${addRetry('find out where it comes from, then move or delete it', state, 'check')}.
+      Retention keeps it until then`;
   yield* describeBadSnapshots(name, suspicious, 'suspicious', advice);
 }
 
@@ -227,9 +231,11 @@ export function checkMassDeletions(state: ClusterState): readonly Finding[] {
   // Without a snapshot of the recovered secrets, the daemon would not notice if they were deleted again.
   const recover = advise`run ${cli(`recover ${path}`)}, and then ${cli('snapshot')} on the leader`;
   const steps = mightBeRestored
-    ? advise`if the restore at ${formatTime(new Date(restore.taken_at))} has brought the secrets back, run ${accept}. If not, first ${recover}`
+    ? advise`if the restore at ${formatTime(new Date(restore.taken_at))} has brought the secrets back,
+      run ${accept}. If not, first ${recover}`
     : advise`to get the secrets back, ${recover}. After that, or if the deletion was intended, run ${accept}`;
-  const advice = advise`${explainUnknownPaths(deletions)}${steps}. The last snapshot from before the deletion is kept until then`;
+  const advice = advise`${explainUnknownPaths(deletions)}${steps}.
+    The last snapshot from before the deletion is kept until then`;
   return [toFinding('mass_deletion', { code: 'suspicious', fact, advice, since }, { count: texts.length })];
 }
 
@@ -238,5 +244,6 @@ function explainUnknownPaths(deletions: readonly MassDeletion[]): Advice {
   const unnamed = deletions.filter(({ mount }) => !mount.endsWith('/'));
   const [oldest] = unnamed.map(({ name }) => name).sort();
   if (oldest === undefined) return '';
-  return advise`the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine. To see its PATH, run ${cli(`diff ${oldest} --keys -`)}. Then, `;
+  return advise`the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine.
+    To see its PATH, run ${cli(`diff ${oldest} --keys -`)}. Then, `;
 }

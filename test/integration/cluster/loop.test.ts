@@ -38,9 +38,9 @@ import {
   startLoopWithRunningClock,
 } from '../../support/fixtures/cluster-fixture.ts';
 
-const DENIED = new SnapshotError('vault_denied', 'vault: permission denied');
+const DENIED = new SnapshotError('vault_denied', 'permission denied', { subject: 'vault' });
 const NEVER_ENDS = new Promise(() => undefined);
-const SEALED = new SnapshotError('vault_sealed', 'vault: sealed');
+const SEALED = new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
 
 /** Creates a cluster with one destination, "aws", which gets a snapshot every hour. */
 async function createHourlyCluster() {
@@ -147,7 +147,7 @@ describe('the schedule', () => {
 describe('a failed run', () => {
   it.each([
     // The delays are 5, 10, 20, … seconds, up to five minutes.
-    { error: new SnapshotError('vault_error', 'vault: cut'), runs: 17 },
+    { error: new SnapshotError('vault_error', 'cut', { subject: 'vault' }), runs: 17 },
     // The delays are 1, 2, 4 and 8 minutes, and then always 15 minutes.
     { error: DENIED, runs: 7 },
   ])('is retried with backoff: $error.code', async ({ error, runs }) => {

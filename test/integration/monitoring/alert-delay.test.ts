@@ -38,8 +38,8 @@ const INTERVALS_MS: Readonly<Record<string, number>> = {
 };
 const FREQUENCIES = Object.keys(INTERVALS_MS);
 const CANARY = { mount: 'secret', path: 'canary', required: false };
-const SEALED = new SnapshotError('vault_sealed', 'vault: sealed');
-const NO_LEADER = new SnapshotError('vault_no_leader', 'vault: no leader');
+const SEALED = new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
+const NO_LEADER = new SnapshotError('vault_no_leader', 'no leader', { subject: 'vault' });
 
 describe('an alert within one interval', () => {
   describe.each(FREQUENCIES)('with an interval of %s', (frequency) => {

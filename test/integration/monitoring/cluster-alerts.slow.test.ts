@@ -13,7 +13,7 @@ import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
 import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import { createClusterFixture, destinationOf, startLoop } from '../../support/fixtures/cluster-fixture.ts';
 
-const SEALED = new SnapshotError('vault_sealed', 'vault: sealed');
+const SEALED = new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
 
 const CANARY = { mount: 'secret', path: 'canary', required: false };
 
@@ -100,7 +100,7 @@ it('sends one alert when a bucket fails and one when it works again', async () =
 function denyWrites(bucket: MemoryStorage): () => void {
   const { step } = bucket;
   bucket.step = async (stepName) => {
-    if (stepName === 'open') throw new SnapshotError('storage_denied', 'aws: access denied');
+    if (stepName === 'open') throw new SnapshotError('storage_denied', 'access denied', { subject: 'aws' });
   };
   return () => {
     bucket.step = step;

@@ -90,6 +90,7 @@ const SEALED_FAILURE = {
   code: 'vault_sealed',
   message: 'vault: sealed',
   advice: 'unseal Vault',
+  parts: { subject: 'vault', fact: 'sealed', advice: 'unseal Vault' },
   since: ago(0),
 } as const;
 const HEALTHY = exampleState({ destinations: [exampleDestination('s3'), exampleDestination('disk')] });

@@ -1,6 +1,9 @@
 import { expect, it } from 'vitest';
+import { toFailure } from '../../../src/cluster/state/cluster-state.ts';
+import { advise, cli, SnapshotError } from '../../../src/errors.ts';
+import { findAlerts } from '../../../src/monitoring/alerts/cluster-alerts.ts';
 import { type Notice, renderAlertJson, renderAlertText } from '../../../src/monitoring/alerts/message.ts';
-import { ACCESS_DENIED, NOW } from '../../support/fixtures/example-states.ts';
+import { ACCESS_DENIED, exampleJob, exampleState, NOW } from '../../support/fixtures/example-states.ts';
 
 const ORIGIN = { at: NOW.toISOString(), node: 'vault-1' };
 
@@ -92,9 +95,14 @@ it('groups 1,000 clusters with the same problem, and lists them all in the JSON'
 });
 
 it('does not limit the fix for several clusters to the first one', () => {
-  const firing = ['shop', 'bank'].map((name) =>
-    exampleAlert(name, { fix: `run "vault-snapshotd prune --cluster ${name}"` }),
-  );
+  const error = new SnapshotError('refused', 'paused', { advice: advise`run ${cli('prune')}` });
+  const retention = exampleJob({ failure: toFailure(error, NOW) });
+  const firing = ['shop', 'bank'].flatMap((name) => {
+    const state = exampleState({ cluster: name, key: name, supervisor: undefined, jobs: { retention } });
+    return findAlerts(state, NOW, true).all.map((alert): Notice => ({ ...alert, kind: 'new' }));
+  });
+  expect(firing[0]?.fix).toBe('run "vault-snapshotd prune --cluster shop"');
+  expect(renderAlertJson({ ...ORIGIN, firing, resolved: [] })).not.toContain('shared_fix');
   expect(renderAlertText({ ...ORIGIN, firing, resolved: [] }).text).toContain(
     'fix: run "vault-snapshotd prune --cluster CLUSTER". Repeat the commands with each of the clusters as CLUSTER\n',
   );

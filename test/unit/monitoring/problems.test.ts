@@ -5,7 +5,7 @@
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import type { ClusterState, DestinationState, Failure } from '../../../src/cluster/state/cluster-state.ts';
-import type { ErrorCode } from '../../../src/errors.ts';
+import { type ErrorCode, type Fault, SnapshotError } from '../../../src/errors.ts';
 import { describeKit } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems, summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
 import { isReporter, reportsForCluster } from '../../../src/monitoring/problems/reporter.ts';
@@ -35,15 +35,23 @@ const OVERDUE = {
   snapshots: [exampleSnapshot(2 * HOUR_MS)],
 };
 const EMPTY = { ...OVERDUE, snapshots: [] };
-const SEALED = failure('vault_sealed', 'vault: sealed');
+const SEALED = failureOf('vault', 'vault_sealed', 'sealed');
 const DENIED_WITH_OBJECT_NAME = {
   ...ACCESS_DENIED,
-  message: `s3: vault/raft_snapshot-1774864800000000000.snap: ${ACCESS_DENIED.message}`,
+  ...new SnapshotError(ACCESS_DENIED.code, ACCESS_DENIED.message, {
+    subject: 's3',
+    path: 'vault/raft_snapshot-1774864800000000000.snap',
+  }).toJSON(),
 };
 const VAULT = exampleState().vault;
 
 function failure(code: ErrorCode, message: string, ageMs = HOUR_MS): Failure {
   return { code, message, advice: 'do something', since: ago(ageMs) };
+}
+
+function failureOf(subject: string, code: ErrorCode, fact: string, ageMs = HOUR_MS): Failure {
+  const error = new SnapshotError(code, fact, { subject, advice: 'do something' });
+  return { ...error.toJSON(), since: ago(ageMs) };
 }
 
 function takenBy(node: string): { readonly manifest: ManifestSummary } {
@@ -121,7 +129,7 @@ describe('the list of problems', () => {
       'a destination that cannot be listed, even if no snapshot is overdue',
       {
         destinations: [
-          exampleDestination('s3', { failure: failure('storage_unavailable', 's3: no answer') }),
+          exampleDestination('s3', { failure: failureOf('s3', 'storage_unavailable', 'no answer') }),
         ],
       },
       ['attention snapshots at s3: cannot list snapshots: no answer'],
@@ -130,7 +138,10 @@ describe('the list of problems', () => {
       'a destination that cannot be listed and has no snapshot',
       {
         destinations: [
-          exampleDestination('s3', { ...EMPTY, failure: failure('storage_unavailable', 's3: no answer') }),
+          exampleDestination('s3', {
+            ...EMPTY,
+            failure: failureOf('s3', 'storage_unavailable', 'no answer'),
+          }),
         ],
       },
       ['failing snapshots at s3: cannot list snapshots: no answer'],
@@ -142,7 +153,7 @@ describe('the list of problems', () => {
           exampleDestination('s3', {
             ...EMPTY,
             listed_at: undefined,
-            failure: failure('storage_unavailable', 's3: no answer'),
+            failure: failureOf('s3', 'storage_unavailable', 'no answer'),
           }),
         ],
       },
@@ -157,7 +168,7 @@ describe('the list of problems', () => {
     ],
     [
       'a run that got no snapshot from Vault',
-      { jobs: { snapshot: exampleJob({ failure: failure('vault_denied', 'vault: may not read it') }) } },
+      { jobs: { snapshot: exampleJob({ failure: failureOf('vault', 'vault_denied', 'may not read it') }) } },
       ['failing snapshots: no new snapshot since 2026-03-30 11:48:00Z: may not read it'],
     ],
     [
@@ -165,7 +176,7 @@ describe('the list of problems', () => {
       {
         leads_since: ago(HOUR_MS),
         destinations: [exampleDestination('disk', { ...OVERDUE, is_per_node: true })],
-        jobs: { snapshot: exampleJob({ failure: failure('vault_denied', 'vault: may not read it') }) },
+        jobs: { snapshot: exampleJob({ failure: failureOf('vault', 'vault_denied', 'may not read it') }) },
       },
       ['failing snapshots: no new snapshot: may not read it'],
     ],
@@ -175,7 +186,9 @@ describe('the list of problems', () => {
         role: 'unknown',
         vault: { ...VAULT, failure: SEALED },
         destinations: [exampleDestination('disk', OVERDUE), exampleDestination('s3', OVERDUE)],
-        jobs: { snapshot: exampleJob({ failure: failure('vault_error', 'vault: the connection ended') }) },
+        jobs: {
+          snapshot: exampleJob({ failure: failureOf('vault', 'vault_error', 'the connection ended') }),
+        },
       },
       ['failing vault: no new snapshot since 2026-03-30 10:00:00Z: Vault on vault-1: sealed'],
     ],
@@ -372,7 +385,7 @@ describe('the list of problems', () => {
           retention: exampleJob({ errors: { disk: ACCESS_DENIED } }),
           verification: exampleJob({
             failure: ACCESS_DENIED,
-            errors: { disk: failure('archive_corrupt', 'disk: a.snap: broken') },
+            errors: { disk: failureOf('disk', 'archive_corrupt', 'a.snap: broken') },
           }),
         },
       },
@@ -818,4 +831,20 @@ it('keeps the text of a forged drill record out of the fix', () => {
   expect(problem?.fix).toMatch(
     /Then run "vault-snapshotd drill --cluster prod-eu" on the host of that drill$/,
   );
+});
+
+describe('the fix of a failed job', () => {
+  const noSpace = new SnapshotError('storage_no_space', 'full', { subject: 's3' });
+  const advice = 'free up space at the destination, or lower its own "retain" and run';
+
+  it.each<[name: string, Fault]>([
+    ['this version', noSpace.toJSON()],
+    ['version 2.0', { code: noSpace.code, message: noSpace.message, advice: noSpace.advice }],
+  ])('names the cluster, and the retry only once, if %s has saved the failure', (_name, fault) => {
+    const retention = exampleJob({ errors: { s3: { ...fault, since: ago(HOUR_MS) } } });
+    const state = exampleState({ key: 'prod eu', supervisor: 'kubernetes', jobs: { retention } });
+    expect(findProblems(state, NOW).map(({ fix }) => fix)).toEqual([
+      `${advice} "vault-snapshotd prune --cluster 'prod eu'"`,
+    ]);
+  });
 });

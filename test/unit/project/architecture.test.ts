@@ -111,6 +111,18 @@ describe('the architecture', () => {
     expect(filesWith(/AbortSignal\.timeout/, src)).toEqual([]);
   });
 
+  it('writes the commands in the advice of the daemon with `cli`, so that alerts can add --cluster', () => {
+    const files = filesWith(/"vault-snapshotd /, src).filter((path) =>
+      /^src\/(catalog|cluster|daemon|monitoring|storage|vault)\//.test(path),
+    );
+    // These texts are no advice of an error or a problem.
+    expect(files.sort()).toEqual([
+      'src/cluster/jobs/retention-job.ts',
+      'src/monitoring/alerts/message.ts',
+      'src/monitoring/problems/notes.ts',
+    ]);
+  });
+
   it('only uses `process` in main.ts', () => {
     expect(filesWith(touchesProcess, src).filter((path) => path !== 'src/main.ts')).toEqual([]);
   });

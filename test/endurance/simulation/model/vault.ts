@@ -14,10 +14,10 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
   const respond = async (signal: AbortSignal) => {
     throwIfAborted(signal);
     const fault = cluster.faultOf(`vault${hostIndex}`);
-    if (fault === 'sealed') throw new SnapshotError('vault_sealed', 'vault: sealed');
+    if (fault === 'sealed') throw new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
     if (fault !== 'silent') return;
     await pause(MINUTE_MS, signal);
-    throw new SnapshotError('vault_unreachable', 'vault: does not respond');
+    throw new SnapshotError('vault_unreachable', 'does not respond', { subject: 'vault' });
   };
   return {
     get clockSkewMs() {
@@ -60,7 +60,7 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
       await respond(signal);
       if (cluster.faultOf(`vault${hostIndex}`) === 'stalls') {
         await pause(MINUTE_MS, signal);
-        throw new SnapshotError('vault_unreachable', 'vault: stopped sending');
+        throw new SnapshotError('vault_unreachable', 'stopped sending', { subject: 'vault' });
       }
       const archive = contents.takeSnapshot();
       return (async function* () {

@@ -33,7 +33,7 @@ import {
 import { exampleDrillRecord } from '../../../support/fixtures/manifest.ts';
 import { until } from '../../../support/helpers/wait.ts';
 
-const SEALED = new SnapshotError('vault_sealed', 'vault: sealed');
+const SEALED = new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
 const DENIED = new SnapshotError('storage_denied', 'no such right');
 const todayAt = (time: string) => new Date(`2026-03-01T${time}Z`);
 

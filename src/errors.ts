@@ -10,7 +10,6 @@
 
 import { getSystemErrorMessage } from 'node:util';
 
-/** What an error code implies: the exit code of the process, whether a retry can help, and the usual fix. */
 interface CodeMeaning {
   readonly exitCode: number;
   readonly isRetryable?: true;
@@ -220,7 +219,7 @@ export function isErrorCode(code: string): code is ErrorCode {
   return Object.hasOwn(MEANINGS, code);
 }
 
-/** Looks up an error code. An unknown code, which another version might have written, counts as `failed`. */
+/** An unknown code, which another version might have written, counts as `failed`. */
 export function meaningOf(code: string): CodeMeaning {
   return isErrorCode(code) ? MEANINGS[code] : MEANINGS.failed;
 }
@@ -359,12 +358,10 @@ export class SnapshotError extends Error {
   }
 }
 
-/** Whether this is an error with one of these codes. */
 export function hasCode(error: unknown, ...codes: readonly ErrorCode[]): error is SnapshotError {
   return error instanceof SnapshotError && codes.includes(error.code);
 }
 
-/** Returns the result of the operation, or undefined if it fails with one of these codes. */
 export async function ignoreCodes<Result>(
   operation: Promise<Result>,
   ...codes: readonly ErrorCode[]
@@ -429,9 +426,6 @@ export function reasonOf(error: unknown): string {
   return errno === undefined ? String(code) : `${getSystemErrorMessage(-Math.abs(errno))} (${code})`;
 }
 
-/**
- * Returns a `SnapshotError` unchanged. Anything else is a bug, and becomes an error with the code `internal`.
- */
 export function toSnapshotError(thrown: unknown): SnapshotError {
   if (thrown instanceof SnapshotError) return thrown;
   const message = thrown instanceof Error ? `${thrown.name}: ${thrown.message}` : String(thrown);
@@ -465,10 +459,6 @@ export function maskSecrets(text: string): string {
   return masked;
 }
 
-/**
- * Returns the error for an aborted signal. That is the signal's reason if it is a `SnapshotError`. A
- * `TimeoutError` becomes `run_timeout`, and any other reason becomes `stopped`.
- */
 export function abortReason(signal: AbortSignal): SnapshotError {
   const { reason } = signal;
   if (reason instanceof SnapshotError) return reason;

@@ -41,7 +41,6 @@ export function sealStatus(): Command<SealStatus> {
   return { send: (vault) => vault.status(), schema: SealStatusResponse };
 }
 
-/** The response of `sys/leader`. OpenBao 2.6 leaves out most fields that are false or empty. */
 const LeaderResponse = v.object({
   ha_enabled: v.boolean(),
   is_self: v.optional(v.boolean(), false),
@@ -59,10 +58,7 @@ export function leader(): Command<LeaderStatus> {
   return { send: (vault) => vault.leader(), schema: LeaderResponse };
 }
 
-/**
- * Whether the node that has sent this status is the leader. A server without high availability counts as the
- * leader, because it is the only node.
- */
+/** A server without high availability counts as the leader, because it is the only node. */
 export function isLeaderStatus(status: LeaderStatus): boolean {
   return status.is_self || !status.ha_enabled;
 }
@@ -83,7 +79,6 @@ export function health(): Command<Health> {
   return { send: (vault) => vault.health(), schema: HealthResponse };
 }
 
-/** A login request. It is plain data, so that two requests can be compared. */
 export interface Login {
   /**
    * The function of node-vault that builds the request. The generic `write` is for auth methods for which
@@ -105,7 +100,7 @@ export interface Login {
 
 const LEASE_FIELDS = { lease_duration: SecondsSchema, renewable: v.boolean() };
 
-/** The response to a login. If Vault requires MFA, `client_token` is empty. */
+/** If Vault requires MFA, `client_token` is empty. */
 const LoginResponse = v.object({ auth: v.object({ client_token: v.string(), ...LEASE_FIELDS }) });
 
 export function logIn({ command, mount, username = '', body }: Login) {
@@ -185,8 +180,7 @@ export function lookUpWrappingToken(token: string) {
 }
 
 /**
- * The response to unwrapping. All fields are optional, because a wrapping token can contain something other
- * than a secret ID, or nothing.
+ * All fields are optional, because a wrapping token can contain something other than a secret ID, or nothing.
  */
 const WrappedSecretIdResponse = v.object({
   data: v.nullish(v.object({ secret_id: v.optional(v.string()) })),
@@ -215,7 +209,6 @@ export function mounts(namespace: string) {
   );
 }
 
-/** The response to any list request. */
 export const KeyListResponse = v.object({ data: v.object({ keys: v.nullish(v.array(v.string()), []) }) });
 
 /** Lists the namespaces of OpenBao at every depth. */
@@ -282,7 +275,6 @@ export function enterUnsealKey(key: Secret): Command<SealStatus> {
   return { send: (vault) => vault.unseal({ key: key.reveal() }), schema: SealStatusResponse };
 }
 
-/** Discards the unseal keys that have been entered so far. */
 export function resetUnsealing(): Command<SealStatus> {
   return { send: (vault) => vault.unseal({ reset: true }), schema: SealStatusResponse };
 }
@@ -303,7 +295,6 @@ export function continueRootGeneration(key: Secret, nonce: string) {
   return defineCommand(RootUpdateResponse, (vault) => vault.generateRootUpdate({ key: key.reveal(), nonce }));
 }
 
-/** Builds a command, and infers the type of its response from the schema. */
 function defineCommand<Response>(
   schema: v.GenericSchema<unknown, Response>,
   send: Command<Response>['send'],

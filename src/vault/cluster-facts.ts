@@ -4,10 +4,7 @@ import * as api from './api.ts';
 import { RAFT_ONLY_ADVICE, unreachableError, vaultError } from './errors.ts';
 import type { Server } from './http/server.ts';
 
-/**
- * Resolves with the response of `sys/seal-status`, which needs no token. Rejects if the node is uninitialized
- * or sealed, or does not use raft storage.
- */
+/** Needs no token. Rejects if the node is uninitialized or sealed, or does not use raft storage. */
 export async function getSealStatus(server: Server, signal: AbortSignal): Promise<api.SealStatus> {
   const sealStatus = await server.run(api.sealStatus(), signal);
   const { initialized, sealed, storage_type: storage } = sealStatus;
@@ -21,7 +18,6 @@ export async function getSealStatus(server: Server, signal: AbortSignal): Promis
   throw vaultError('config_invalid', fact, { advice: RAFT_ONLY_ADVICE });
 }
 
-/** Reads the cluster's properties for the manifest. This needs no token. */
 export async function describeCluster(server: Server, signal: AbortSignal): Promise<ClusterFacts> {
   const [sealStatus, leader] = await Promise.all([
     getSealStatus(server, signal),
@@ -30,7 +26,6 @@ export async function describeCluster(server: Server, signal: AbortSignal): Prom
   return toClusterFacts(sealStatus, leader);
 }
 
-/** Extracts the cluster's properties from the responses of `sys/seal-status` and `sys/leader`. */
 export function toClusterFacts(sealStatus: api.SealStatus, leader: api.LeaderStatus): ClusterFacts {
   const { cluster_id } = sealStatus;
   if (cluster_id === '') throw unreachableError('sys/seal-status', 'no cluster_id in the response');

@@ -9,13 +9,8 @@ import type { Secret } from '../base/secret.ts';
 import { toOneLine } from '../base/text/one-line.ts';
 import { type Advice, type ErrorCode, SnapshotError } from '../errors.ts';
 
-/**
- * A pattern for an error text from Vault, the code that it gets, and advice if the default advice of that
- * code is too general.
- */
 type KnownError = readonly [pattern: RegExp, code: ErrorCode, advice?: string];
 
-/** The advice for a cluster that uses another storage backend than raft. */
 export const RAFT_ONLY_ADVICE =
   'move the data to raft storage, which has snapshots: see docs/raft-storage.md';
 
@@ -32,10 +27,7 @@ const KNOWN_ERRORS: readonly KnownError[] = [
   [/missing client token/, 'vault_denied', 'configure credentials, such as "role_id" and "secret_id"'],
 ];
 
-/**
- * The error code for each HTTP status. It applies if the text of Vault's error matches nothing in
- * `KNOWN_ERRORS`.
- */
+/** This applies if the text of Vault's error matches nothing in `KNOWN_ERRORS`. */
 const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
   403: 'vault_denied',
   // Vault Enterprise responds with 472 and 473 on a disaster recovery secondary and on a performance standby.
@@ -132,7 +124,6 @@ export function toVaultError(error: unknown, address: string): SnapshotError {
   return error instanceof SnapshotError ? error : toNoResponseError(error, address);
 }
 
-/** Translates a response with an error status. */
 export function toResponseError(
   { statusCode: status, body }: ErrorResponse,
   call: FailedCall,
@@ -189,7 +180,6 @@ export function describeBody(body: unknown): string {
   return /^\s*<(!doctype|html|head|body|\?xml)/i.test(String(body)) ? 'an HTML page' : 'plain text';
 }
 
-/** Translates the error of a request that got no response, because of DNS, the connection or TLS. */
 function toNoResponseError(thrown: unknown, address: string): SnapshotError {
   const error = toConnectionError(thrown);
   const isTls = /^(EPROTO|CERT_|ERR_(SSL|TLS)_|DEPTH_ZERO|SELF_SIGNED|UNABLE_TO|INVALID_CA)/.test(error.code);

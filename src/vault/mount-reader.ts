@@ -39,7 +39,6 @@ export class MountReader {
     return mounts.map(([path, { uuid, type }]) => ({ uuid, path: `${namespace}${path}`, type }));
   }
 
-  /** Returns the secrets engines of all OpenBao namespaces below the root. */
   async readNamespaces(run: RunCommand, signal: AbortSignal): Promise<readonly MountedEngine[]> {
     const response = await this.#readIfAllowed('sys/namespaces', () => run(api.namespaces()));
     const namespaces = response?.data.keys.slice(0, MAX_NAMESPACES) ?? [];
@@ -50,7 +49,6 @@ export class MountReader {
     return (await inParallel(namespaces, read, signal)).flat();
   }
 
-  /** Calls `read`, and returns undefined if Vault denies the request or has recently denied it. */
   async #readIfAllowed<Response>(path: string, read: () => Promise<Response>): Promise<Response | undefined> {
     const retryAtMs = this.#retryAtMsByPath.get(path);
     if (retryAtMs !== undefined && this.#clock.monotonicMs() < retryAtMs) return undefined;

@@ -94,7 +94,6 @@ class DoubleBuffer {
   #spare = Buffer.allocUnsafeSlow(CHUNK_BYTES + SOCKET_READ_BYTES);
   #filledBytes = 0;
   #hasEnded = false;
-  /** The error that has ended the stream, if any. */
   #error: unknown;
   #wakeConsumer = (): void => undefined;
 
@@ -116,7 +115,6 @@ class DoubleBuffer {
     });
   }
 
-  /** Resolves when a whole chunk has been collected, or the stream has ended. */
   waitForChunk(): Promise<void> {
     return new Promise((resolve) => {
       this.#wakeConsumer = resolve;

@@ -5,7 +5,6 @@ import type { Secret } from '../../base/secret.ts';
 import { type HttpReply, textReply } from './reply.ts';
 
 interface AccessRules {
-  /** The address at which the server listens. */
   readonly address: string;
   readonly token: Secret | undefined;
   readonly hasTls: boolean;

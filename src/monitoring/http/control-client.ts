@@ -10,7 +10,6 @@ const IDLE_TIMEOUT_MS = 10_000;
 /** This limit is enough for the status of thousands of clusters. */
 const MAX_RESPONSE_BYTES = 268_435_456;
 
-/** The response to a command that has failed. */
 const FailureResponse = v.object({ error: FaultSchema });
 
 /**

@@ -32,7 +32,6 @@ type ListenSettings = GeneralSettings['listen'];
 export interface StatusSource {
   clusters(): readonly ClusterState[];
   readonly clock: Pick<Clock, 'now'>;
-  /** The commands that the control server takes, by name. */
   readonly commands: Readonly<Record<string, ControlCommand>>;
 }
 
@@ -62,7 +61,6 @@ export class HttpService {
   readonly #log: Log;
   #closeControlServer: (() => void) | undefined;
   #closePublicServer: (() => void) | undefined;
-  /** Lets only one operation at a time open or close the servers. */
   readonly #mutex = new Semaphore(1);
   /**
    * The servers that could not be opened, each with the timer of its retry. The key is the log event of the
@@ -76,7 +74,6 @@ export class HttpService {
     this.#log = log;
   }
 
-  /** Why one of the servers cannot listen, or undefined if both work. */
   get failure(): Failure | undefined {
     return this.#failures.values().next().value?.failure;
   }

@@ -76,10 +76,6 @@ async function listenAtSocket(server: Server, path: string, mode: number): Promi
   await rename(temporaryPath, path);
 }
 
-/**
- * Reads and validates the certificate and the key in the setting `listen.tls`. Returns undefined if TLS is
- * not configured.
- */
 export async function readCertificate({
   tls,
 }: GeneralSettings['listen']): Promise<SecureContextOptions | undefined> {

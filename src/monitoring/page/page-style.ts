@@ -1,4 +1,4 @@
-/** The CSS of the status page, in a light and a dark scheme. All text has a contrast of at least 4.5 : 1. */
+/** All text has a contrast of at least 4.5 : 1. */
 export const PAGE_STYLE = `:root {
   color-scheme: light dark;
   --page: #f4f5f3; --card: #fff; --line: #dde0dc; --track: #e9ebe8; --ink: #171a1c; --dim: #565e63; --mark: #2f8f5b;

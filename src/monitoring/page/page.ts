@@ -23,7 +23,6 @@ export const PAGE_POLICY = `default-src 'none'; style-src 'sha256-${hash('sha256
 
 const WORST_FIRST: readonly Level[] = ['failing', 'attention', 'waiting', 'good'];
 
-/** Renders the status page of all clusters, the worst one first. */
 export function renderPage(clusters: readonly ClusterState[], now: Date): string {
   const rankOf = ({ level }: ClusterSummary) => WORST_FIRST.indexOf(level);
   const worstFirst = clusters

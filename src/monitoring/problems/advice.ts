@@ -10,7 +10,6 @@ import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { findDriver } from '../../storage/drivers/drivers.ts';
 import { addReload } from './fix.ts';
 
-/** Returns the fix for these missing snapshots. */
 export function adviseForMissing(
   missing: readonly string[],
   destination: DestinationState,
@@ -32,7 +31,6 @@ export function adviseForMissing(
   return deferToDaemon(hasCopies ? advise`${copy}; ${search}` : search, state);
 }
 
-/** Returns the fix for these damaged snapshots. */
 export function adviseForDamaged(
   damaged: readonly StoredSnapshot[],
   destination: DestinationState,
@@ -120,7 +118,6 @@ export function addOtherCauses(repair: Advice, destination: DestinationState, st
   return addReload(advise`${first}${unreadable}. ${accept}. ${declare}`, state);
 }
 
-/** Returns the command that accepts a problem at these destinations, and where to run it if that matters. */
 export function acceptCommand(
   what: Acceptable,
   affected: readonly DestinationState[],
@@ -133,7 +130,6 @@ export function acceptCommand(
   return advise`${cli(`accept ${what}${destination}`)}${where}`;
 }
 
-/** Returns the command that copies snapshots to this destination, and where to run it if that matters. */
 function copyCommand({ name }: DestinationState, state: ClusterState): Advice {
   return advise`${cli(`copy --to ${toShellWord(name)}`)}${whereToWrite(state)}`;
 }
@@ -151,7 +147,6 @@ function isWatcherService({ role, supervisor }: ClusterState): boolean {
   return role === 'watcher' && supervisor !== undefined;
 }
 
-/** Counts how many of these snapshots are intact at a destination other than `exceptAt`. */
 function countIntactCopies(
   names: readonly string[],
   exceptAt: string,

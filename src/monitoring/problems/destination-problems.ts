@@ -1,6 +1,5 @@
 // Finds problems with what is stored at the destinations: missing, damaged or untrusted snapshots, and what
-// the catalog has recorded. The catalog is a file at each destination that lists the snapshots that must be
-// there.
+// the catalog has recorded.
 
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
@@ -70,9 +69,8 @@ function sayMissing({ length }: readonly unknown[], noun: string): string {
 }
 
 /**
- * Checks that no clone of the cluster stores its snapshots here. A break is a snapshot that does not continue
- * the history of the previous one, such as a snapshot with a lower raft index. With a clone, the breaks
- * switch back and forth between two histories.
+ * Checks that no clone of the cluster stores its snapshots here. With a clone, the breaks switch back and
+ * forth between two histories.
  */
 function* checkClone(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const breaks = destination.catalog?.breaks ?? [];
@@ -87,7 +85,6 @@ function* checkClone(destination: DestinationState, state: ClusterState): Genera
   yield toFinding('clone', { code: 'suspicious', fact, advice, since }, { destination: destination.name });
 }
 
-/** Checks that this node can read the catalog and the manifests. */
 function* checkReadable(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const { name, snapshots, read_failure: failure } = destination;
   if (failure) {
@@ -105,7 +102,7 @@ function* checkReadable(destination: DestinationState, state: ClusterState): Gen
   yield* describeBadSnapshots(name, unreadable, 'unreadable', advice);
 }
 
-/** Checks that the listing was complete. It stops early if a destination has too many files. */
+/** A listing stops early if a destination has too many files. */
 function* checkFileCount(destination: DestinationState, state: ClusterState): Generator<Finding> {
   const { name, snapshots, has_more, listed_at: since = state.at } = destination;
   if (!has_more) return;
@@ -170,10 +167,6 @@ function* checkProtection(destination: DestinationState, state: ClusterState): G
     yield toFinding('protection', withRetrySteps(failure, state, 'snapshot'), { destination: name });
 }
 
-/**
- * Checks that the extra copy of the latest snapshot, which the setting `latest_alias` asks for, is up to
- * date.
- */
 function* checkAlias({ name, alias_failure: failure }: DestinationState): Generator<Finding> {
   if (failure) yield toFinding('alias', toCause(failure), { destination: name });
 }
@@ -185,10 +178,6 @@ const CODES_BY_TOPIC = {
   unsigned: 'unsigned',
 } as const;
 
-/**
- * Yields a single problem for all of these snapshots. Its message has their number and the name of the latest
- * snapshot. Yields nothing if the list is empty.
- */
 function* describeBadSnapshots(
   destination: string,
   snapshots: readonly StoredSnapshot[],
@@ -205,10 +194,7 @@ function* describeBadSnapshots(
   else yield toFinding(topic, cause, { destination });
 }
 
-/**
- * Checks for mass deletions of secrets in Vault that nobody has accepted. All destinations record the same
- * deletion, so this returns a single problem for the whole cluster.
- */
+/** All destinations record the same deletion, so this returns a single problem for the whole cluster. */
 export function checkMassDeletions(state: ClusterState): readonly Finding[] {
   const affected = state.destinations.filter(hasMassDeletion);
   const deletions = affected.flatMap(({ catalog }) => catalog?.losses ?? []);

@@ -47,7 +47,6 @@ export function addRetry(advice: Advice, state: ClusterState, command: RetryComm
   return isAlreadyLastStep ? advice : advise`${advice}. Then run ${cli(command)}`;
 }
 
-/** Adds the step that applies the configuration. */
 export function addReload(advice: Advice, state: ClusterState): Advice {
   const reload = describeReload(state);
   return reload === undefined ? advice : advise`${advice}. To apply the change, ${reload}`;

@@ -12,7 +12,6 @@ import { errorOfTestResult, isDamage, needsUnsealKeys } from '../../storage/snap
 import { addReload, withRetrySteps } from './fix.ts';
 import { type Cause, type Finding, toCause, toFinding } from './problem.ts';
 
-/** The jobs whose failure is a problem, each with the command that makes the daemon retry. */
 const REPORTED_JOBS = [
   { topic: 'retention', prefix: 'cannot delete old snapshots: ', command: 'prune' },
   { topic: 'verification', prefix: 'cannot verify stored snapshots: ', command: 'verify' },

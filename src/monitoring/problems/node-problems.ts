@@ -3,7 +3,6 @@ import type { ClusterState } from '../../cluster/state/cluster-state.ts';
 import { withRetrySteps } from './fix.ts';
 import { type Finding, toFinding } from './problem.ts';
 
-/** Checks the Vault token, the keys and the clock of this node. */
 export function* checkNode(state: ClusterState): Generator<Finding> {
   yield* checkToken(state);
   yield* checkKeys(state);

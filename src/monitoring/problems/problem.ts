@@ -4,11 +4,10 @@ import type { Failure } from '../../cluster/state/cluster-state.ts';
 import { type Advice, type ErrorParts, formatMessage, partsOf } from '../../errors.ts';
 import type { Topic } from './topics.ts';
 
-/** Something that is wrong, with its fix. */
 export const ProblemSchema = v.object({
   /** The topic and the destination together identify the problem, even if its message changes. */
   topic: v.string(),
-  /** The name of the affected destination. A problem of the whole cluster has none. */
+  /** A problem of the whole cluster has none. */
   destination: v.exactOptional(v.string()),
   /** The level is `failing` if snapshots are overdue, missing or damaged, or cannot be taken. */
   level: v.picklist(['failing', 'attention']),
@@ -35,7 +34,6 @@ export function toCause(failure: Failure): Cause {
 }
 
 interface FindingDetails extends Partial<Pick<Problem, 'destination' | 'level' | 'count'>> {
-  /** The text to put before the cause. */
   readonly prefix?: string;
 }
 
@@ -51,7 +49,6 @@ export function toFinding(
   return { topic, level: 'attention', ...details, code, message, since, advice };
 }
 
-/** Describes a problem in one line, which begins with its destination if it has one. */
 export function sentenceOf({ destination, message }: Pick<Problem, 'destination' | 'message'>): string {
   return destination === undefined ? message : `${destination}: ${message}`;
 }

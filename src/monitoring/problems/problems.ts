@@ -9,8 +9,6 @@
 //   share, such as a reload, and turns a fix into text.
 // - `topics.ts` says when an alert is sent and resolved, and `reporter.ts` says which node sends it.
 // - `notes.ts` writes the lines of the status that are not problems.
-//
-// A *watcher* is a process of `vault-snapshotd watch`. It only reads the destinations, from another host.
 
 import { formatCount, formatDuration } from '../../base/units.ts';
 import { lastSnapshot } from '../../cluster/due.ts';
@@ -63,7 +61,6 @@ const HEADLINES = {
   failing: 'Failing',
 } as const;
 
-/** The state of a cluster, together with the verdict on it. */
 export interface ClusterSummary extends ClusterState {
   /** The level `waiting` means that there is no problem, but also no snapshot that this node can see. */
   readonly level: keyof typeof HEADLINES;

@@ -14,7 +14,6 @@ import type { ClusterState, DestinationState, Time } from '../../cluster/state/c
 import type { Problem } from './problem.ts';
 import { rulesOfTopic } from './topics.ts';
 
-/** Whether this node sends the alerts about a problem. */
 export function isReporter(state: ClusterState, problem: Problem, now: Date): boolean {
   const isOnlyVaultDown = problem.topic === 'vault' && problem.level === 'attention';
   if (isOnlyVaultDown) return reportsVaultOutage(state);
@@ -50,12 +49,10 @@ export function isNodeProblem({ destinations }: ClusterState, { topic, destinati
   return affected.length > 0 && affected.every(({ is_per_node }) => is_per_node);
 }
 
-/** Whether the catalog of this destination records a mass deletion that nobody has accepted. */
 export function hasMassDeletion({ catalog }: DestinationState): boolean {
   return catalog !== undefined && catalog.losses.length > 0;
 }
 
-/** Whether this node reports the problems of the whole cluster now. */
 export function reportsForCluster(state: ClusterState, now: Date): boolean {
   if (isAnotherNodeLeader(state)) return seemsLeaderDaemonStopped(state);
   // Vault does not say who the leader is, and this node might have been the last leader. So this node reports
@@ -134,8 +131,7 @@ function hasWaitedForLeader(
 /**
  * Returns the destinations at which this node would notice a new snapshot. If another node is the leader, new
  * local snapshots go to the disk of that node, so local disks are left out. The exception is a standby that
- * learns about those snapshots from the canary, a secret in Vault to which the leader writes the name of its
- * latest snapshot.
+ * learns about those snapshots from the canary.
  */
 export function visibleDestinations(state: ClusterState): readonly DestinationState[] {
   if (!isAnotherNodeLeader(state)) return state.destinations;

@@ -85,7 +85,6 @@ function withoutPath(cause: Cause): Cause {
   return UNHELPFUL_PATH.test(cause.path ?? '') ? { ...cause, path: undefined } : cause;
 }
 
-/** Describes a destination that cannot be listed, or where the upload has failed. */
 function describeFailedDestination(
   destination: DestinationState,
   { failure, hasUploadFailed }: { readonly failure: Failure; readonly hasUploadFailed: boolean },

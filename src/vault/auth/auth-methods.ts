@@ -25,7 +25,6 @@ interface Settings extends Pick<LoginSettings, 'role_id' | 'secret_id' | 'token'
   readonly role: string | undefined;
   /** The setting `vault_auth_path`, which is where the auth method is mounted. */
   readonly mount: string | undefined;
-  /** The setting `vault_auth_options`. */
   readonly options: NonNullable<LoginSettings['vault_auth_options']>;
 }
 

@@ -21,9 +21,8 @@ export interface LoginDeps {
   readonly unwrapped: Map<string, string> | undefined;
 }
 
-/** A token and its properties in Vault. */
 export interface TokenInfo {
-  /** The token. It is undefined if a proxy such as Vault Agent adds a token to our requests. */
+  /** Undefined if a proxy such as Vault Agent adds a token to our requests. */
   readonly token: Secret | undefined;
   /**
    * Whether the token is from our own login. If so, we revoke it at the end, and can log in again to get a

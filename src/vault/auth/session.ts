@@ -44,7 +44,6 @@ export interface SessionDeps extends LoginDeps {
   readonly settings: LoginSettings;
   readonly clock: Clock;
   readonly log: Log;
-  /** Returns the node to send requests to. If `addr` is a list, that is the leader. */
   findServer(signal: AbortSignal): Promise<Server>;
 }
 
@@ -65,19 +64,13 @@ interface LoginBackoff {
   readonly untilMs: number;
 }
 
-/** A server and a valid token for it. */
 export interface VaultAccess {
   readonly server: Server;
   readonly token: Secret | undefined;
-  /** Sends a request to any path, with the token. */
   readonly ask: VaultRequest;
-  /** Sends a command from `../api.ts`, with the token. */
   readonly run: RunCommand;
 }
 
-/**
- * An error that keeps the token from being renewed, replaced or read, and since when that has been failing.
- */
 interface TokenProblem {
   readonly error: SnapshotError;
   readonly sinceMs: number;
@@ -130,7 +123,7 @@ export class Session {
     this.#deps = deps;
   }
 
-  /** When the token expires. It is undefined if there is no token, or if the token does not expire. */
+  /** Undefined if there is no token, or if the token does not expire. */
   get expiresAt(): Date | undefined {
     const { clock } = this.#deps;
     if (!this.#active?.ttlMs) return undefined;
@@ -284,7 +277,7 @@ export class Session {
     return await unlessAborted(this.#pendingLogin, signal);
   }
 
-  /** Performs a login, and makes its token the active one. Only `#login` may call this. */
+  /** Only `#login` may call this. */
   async #startLogin(signal: AbortSignal): Promise<ActiveToken> {
     const { settings, clock, log, findServer } = this.#deps;
     const server = await findServer(signal);

@@ -35,7 +35,6 @@ const COMMON_HEADERS = { 'X-Vault-Request': 'true' };
 interface RequestOptions {
   readonly token?: Secret | undefined;
   readonly namespace?: string | undefined;
-  /** The timeout for the whole request, if the default does not fit. */
   readonly timeoutMs?: number;
   /**
    * Whether the status 404 counts as a success if the response has data. KV version 2 responds like that for
@@ -59,7 +58,6 @@ export interface Call extends RequestOptions {
 /** A function that sends a request with a token that the caller does not need to know. */
 export type VaultRequest = (call: Call) => Promise<Fields>;
 
-/** A request to one of the endpoints in `api.ts`. */
 export interface Command<Response> extends RequestOptions {
   /** Calls one function of node-vault. */
   send(vault: nodeVault.client): Promise<unknown>;
@@ -141,7 +139,6 @@ export class Server {
     return connect(parseAddress(address).base.replace(/^http:/, 'https:'), this.tls);
   }
 
-  /** Sends a request to any path, and resolves with the JSON object in the response. */
   async call(call: Call, signal: AbortSignal): Promise<Fields> {
     const { method = 'GET', path, body, ...options } = call;
     const send = (vault: nodeVault.client) => vault.request({ method, path: `/${path}`, json: body });
@@ -272,7 +269,6 @@ function createNodeVaultClient(
   return Object.assign(vault, { token: token?.reveal() ?? '', namespace, pathPrefix: '' });
 }
 
-/** A request as node-vault passes it to our HTTP client. */
 interface NodeVaultRequest {
   readonly method: string;
   readonly uri: string;
@@ -281,7 +277,6 @@ interface NodeVaultRequest {
 }
 
 interface JsonRequest extends Omit<NodeVaultRequest, 'uri'> {
-  /** The path of the request, without `/v1/`. */
   readonly path: string;
 }
 

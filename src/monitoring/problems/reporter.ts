@@ -5,9 +5,6 @@
 // - The leader's daemon reports the problems of the cluster, because it sees their cause. So does a watcher,
 //   which monitors the destinations from another host.
 // - The standbys only report the problems of the cluster if the leader's daemon seems to have stopped.
-//
-// The canary is an optional secret in Vault that the leader's daemon writes at each attempt to take a
-// snapshot.
 
 import { isOverdue, lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState, DestinationState, Time } from '../../cluster/state/cluster-state.ts';
@@ -77,8 +74,7 @@ function isAnotherNodeLeader({ role, vault, destinations }: ClusterState): boole
  * `true` duplicates the leader's alert, and a wrong `false` can leave overdue snapshots unreported.
  *
  * This only looks at the destinations that this node can list now. A snapshot must be long overdue at one of
- * those destinations. Without a canary, the secret in which the leader records its attempts, a snapshot must
- * be long overdue at all of them.
+ * those destinations. Without a canary, a snapshot must be long overdue at all of them.
  */
 function seemsLeaderDaemonStopped(state: ClusterState): boolean {
   const reachable = visibleDestinations(state).filter(({ failure }) => !failure);

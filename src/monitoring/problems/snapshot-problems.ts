@@ -160,9 +160,8 @@ function describeInactiveLeader(destination: DestinationState, state: ClusterSta
   const { reason, leader_tried_at: triedAt } = state;
   const gap = describeGap([destination]);
   const hasStopped = triedAt !== undefined && reportsForCluster(state, now);
-  // The standby only knows that the leader's daemon has stopped writing the canary, the secret in Vault that
-  // it updates at each attempt. That also happens if the daemon runs, but cannot log in or does not trust
-  // Vault's certificate. So the message names both causes.
+  // The standby only knows that the leader's daemon has stopped writing the canary. That also happens if the
+  // daemon runs, but cannot log in or does not trust Vault's certificate. So the message names both causes.
   const fact = hasStopped ? `${gap}: the leader's daemon has stopped or cannot use Vault` : gap;
   const steps = advise`run ${cli('status')} on the leader to see the cause, and start its daemon if none is running`;
   const fix = hasStopped ? advise`${steps} (${reason})` : steps;

@@ -88,7 +88,8 @@ const MEANINGS = {
     exitCode: 65,
     isRetryable: true,
     advice:
-      "check the KMS first if you use auto-unseal, and do not restart Vault until it works. Then check Vault's log and any proxy in between",
+      'check the KMS first if you use auto-unseal, and do not restart Vault until it works. ' +
+      "Then check Vault's log and any proxy in between",
   },
   spool_failed: {
     exitCode: 74,
@@ -202,12 +203,15 @@ const MEANINGS = {
     exitCode: 69,
     isRetryable: true,
     advice:
-      'check the URL, the credentials, and whether this host can reach the service. For a private CA, set "notify.ca_cert"',
+      'check the URL, the credentials, and whether this host can reach the service. For a private CA, ' +
+      'set "notify.ca_cert"',
   },
   no_daemon: {
     exitCode: 69,
     isRetryable: true,
-    advice: `start the daemon, for example with "systemctl start vault-snapshotd". If it is running, pass its --config file and run this command as root or as the daemon's user`,
+    advice:
+      'start the daemon, for example with "systemctl start vault-snapshotd". If it is running, ' +
+      "pass its --config file and run this command as root or as the daemon's user",
   },
   standby: { exitCode: 5, advice: 'run this command on the leader' },
 } as const satisfies Record<string, CodeMeaning>;

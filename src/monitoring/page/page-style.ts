@@ -2,31 +2,46 @@
 export const PAGE_STYLE = `:root {
   color-scheme: light dark;
   --page: #f4f5f3; --card: #fff; --line: #dde0dc; --track: #e9ebe8; --ink: #171a1c; --dim: #565e63; --mark: #2f8f5b;
-  --good: #08703a; --waiting: #4a5d6c; --attention: #835500; --failing: #b5121b; --good-tint: #e8f4ec; --waiting-tint: #e9eef2; --attention-tint: #fdf3dc;
+  --good: #08703a; --waiting: #4a5d6c; --attention: #835500; --failing: #b5121b;
+  --good-tint: #e8f4ec; --waiting-tint: #e9eef2; --attention-tint: #fdf3dc;
 }
 @media (prefers-color-scheme: dark) {
   :root {
-    --page: #0e1112; --card: #171b1d; --line: #2a3033; --track: #23292c; --ink: #eceeed; --dim: #9ca6ab; --mark: #3da56d;
-    --good: #5fd394; --waiting: #9db4c4; --attention: #f0b949; --failing: #ff8a85; --good-tint: #12231a; --waiting-tint: #182026; --attention-tint: #2a2110;
+    --page: #0e1112; --card: #171b1d; --line: #2a3033; --track: #23292c; --ink: #eceeed; --dim: #9ca6ab;
+    --mark: #3da56d;
+    --good: #5fd394; --waiting: #9db4c4; --attention: #f0b949; --failing: #ff8a85;
+    --good-tint: #12231a; --waiting-tint: #182026; --attention-tint: #2a2110;
   }
 }
 * { box-sizing: border-box; margin: 0; }
 body {
   max-width: 96rem; margin: 0 auto; padding: 0 clamp(.75rem, 3vw, 2.5rem);
-  background: var(--page); color: var(--ink); font: 1rem/1.45 system-ui, "Segoe UI", Roboto, "Helvetica Neue", "Liberation Sans", Arial, sans-serif;
+  background: var(--page); color: var(--ink);
+  font: 1rem/1.45 system-ui, "Segoe UI", Roboto, "Helvetica Neue", "Liberation Sans", Arial, sans-serif;
   font-variant-numeric: tabular-nums; overflow-wrap: anywhere; -webkit-text-size-adjust: 100%;
 }
 small, dt, header p, footer, thead th, .none, .legend { color: var(--dim); font-size: .8125rem; font-weight: 400; }
-header { display: flex; flex-wrap: wrap; justify-content: space-between; gap: .25rem 1.5rem; align-items: baseline; padding: 1rem 0; }
+header {
+  display: flex; flex-wrap: wrap; justify-content: space-between; gap: .25rem 1.5rem; align-items: baseline;
+  padding: 1rem 0;
+}
 h1, h2 { font-size: 1rem; font-weight: 650; } h1 small { font-size: .875rem; }
 section + section, footer { padding-top: 2rem; }
 footer { padding-bottom: 2rem; }
-.good { --tone: var(--good); --tint: var(--good-tint); } .waiting { --tone: var(--waiting); --tint: var(--waiting-tint); }
-.attention { --tone: var(--attention); --tint: var(--attention-tint); } .failing { --tone: var(--failing); --tint: #a80f18; }
-.badge { width: 1.15em; height: 1.15em; flex: none; fill: none; stroke: var(--tone); stroke-width: 2.2; stroke-linecap: round; stroke-linejoin: round; overflow: visible; vertical-align: -.2em; }
+.good { --tone: var(--good); --tint: var(--good-tint); }
+.waiting { --tone: var(--waiting); --tint: var(--waiting-tint); }
+.attention { --tone: var(--attention); --tint: var(--attention-tint); }
+.failing { --tone: var(--failing); --tint: #a80f18; }
+.badge {
+  width: 1.15em; height: 1.15em; flex: none; fill: none; stroke: var(--tone); stroke-width: 2.2;
+  stroke-linecap: round; stroke-linejoin: round; overflow: visible; vertical-align: -.2em;
+}
 
 main { --word: 3.5em; }
-.verdict { display: flex; gap: 1.5em; align-items: center; padding: 1.5em; border-radius: 1rem; background: var(--tint); font-size: clamp(1rem, 1.6vw, 1.4rem); }
+.verdict {
+  display: flex; gap: 1.5em; align-items: center; padding: 1.5em; border-radius: 1rem;
+  background: var(--tint); font-size: clamp(1rem, 1.6vw, 1.4rem);
+}
 .verdict .badge { width: calc(1.5 * var(--word)); height: auto; stroke-width: 1.7; }
 .verdict h2 { color: var(--dim); }
 .word { font-size: var(--word); line-height: 1.15; font-weight: 700; letter-spacing: -.025em; color: var(--tone); }
@@ -37,7 +52,10 @@ main { --word: 3.5em; }
 main:has(section + section) { --word: 1.25em; }
 
 ul { list-style: none; padding: 0; }
-li { background: var(--card); border: 1px solid var(--line); border-left: .3rem solid var(--tone); border-radius: .5rem; padding: .65rem .9rem; margin-top: .5rem; }
+li {
+  background: var(--card); border: 1px solid var(--line); border-left: .3rem solid var(--tone);
+  border-radius: .5rem; padding: .65rem .9rem; margin-top: .5rem;
+}
 strong { color: var(--tone); font-weight: 600; }
 
 table { width: 100%; border-collapse: collapse; margin: 1.25rem 0; }

@@ -19,7 +19,13 @@ type Level = ClusterSummary['level'];
  * The content security policy: the browser loads nothing else, and no other page can show the status page in
  * a frame.
  */
-export const PAGE_POLICY = `default-src 'none'; style-src 'sha256-${hash('sha256', PAGE_STYLE, 'base64')}'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`;
+export const PAGE_POLICY = [
+  "default-src 'none'",
+  `style-src 'sha256-${hash('sha256', PAGE_STYLE, 'base64')}'`,
+  "base-uri 'none'",
+  "form-action 'none'",
+  "frame-ancestors 'none'",
+].join('; ');
 
 const WORST_FIRST: readonly Level[] = ['failing', 'attention', 'waiting', 'good'];
 
@@ -42,7 +48,8 @@ export function renderPage(clusters: readonly ClusterState[], now: Date): string
 <style>${new Markup(PAGE_STYLE)}</style>
 </head>
 <body>
-<header><h1>vault-snapshotd <small>on <bdi>${worst?.node}</bdi></small></h1><p>as of ${renderExactTime(now.toISOString())}</p></header>
+<header><h1>vault-snapshotd <small>on <bdi>${worst?.node}</bdi></small></h1>
+<p>as of ${renderExactTime(now.toISOString())}</p></header>
 <main>${worstFirst.map((summary) => renderCluster(summary, now))}</main>
 <footer>vault-snapshotd ${VERSION} (${COMMIT})</footer>
 </body>
@@ -53,7 +60,8 @@ export function renderPage(clusters: readonly ClusterState[], now: Date): string
 function renderCluster(summary: ClusterSummary, now: Date): Markup {
   const { cluster, level, word, sentence, problems } = summary;
   return html`<section>
-<div class="verdict ${level}">${renderBadge(level)}<div><h2><bdi>${cluster}</bdi></h2><p class="word" role="status">${word}</p><p>${sentence}</p></div></div>
+<div class="verdict ${level}">${renderBadge(level)}<div><h2><bdi>${cluster}</bdi></h2>
+<p class="word" role="status">${word}</p><p>${sentence}</p></div></div>
 <ul>${problems.map(renderProblem)}</ul>
 ${renderDestinations(summary, now)}
 ${renderFacts(summary, now)}
@@ -62,7 +70,8 @@ ${renderFacts(summary, now)}
 
 function renderProblem(problem: Problem): Markup {
   const { level, since, fix } = problem;
-  return html`<li class="${level}"><p>${renderBadge(level)} <strong><bdi>${sentenceOf(problem)}</bdi></strong> <small>since ${renderExactTime(since)}</small></p>
+  return html`<li class="${level}"><p>${renderBadge(level)} <strong><bdi>${sentenceOf(problem)}</bdi></strong>
+<small>since ${renderExactTime(since)}</small></p>
 <p>Fix: <bdi>${fix}</bdi></p></li>`;
 }
 
@@ -71,7 +80,8 @@ function renderDestinations(summary: ClusterSummary, now: Date): Markup {
   const rows = destinationRows(summary).map(
     ({ destination, state, latest, next, snapshots, bytes, location }, index) => {
       const level = state === 'standby' ? 'waiting' : state;
-      return html`<tr><th scope="row" class="${level}">${renderBadge(level)} <bdi>${destination}</bdi> <small><bdi>${location}</bdi></small></th>
+      return html`<tr><th scope="row" class="${level}">${renderBadge(level)} <bdi>${destination}</bdi>
+<small><bdi>${location}</bdi></small></th>
 <td>${renderRelativeTime(latest, now, 'none')}</td><td>${renderRelativeTime(next, now, 'while this node leads')}</td>
 <td>${formatCount(snapshots, 'snapshot')} <small>${formatBytes(bytes)}</small></td>
 <td>${drawMonth(summary.destinations[index]!.snapshots, now)}</td></tr>`;
@@ -87,9 +97,12 @@ ${rows.length > 0 ? renderLegend() : undefined}`;
  */
 function renderLegend(): Markup {
   const sample = (height: number) =>
-    html`<svg class="day" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true"><path d="${drawBar(0, height)}"/></svg>`;
-  return html`<p class="legend"><span>Each bar shows the stored, verified snapshots of one day (UTC). Today is on the right.</span>
-<span>${sample(1)} most at this destination</span> <span>${sample(0.5)} fewer</span> <span>${sample(0)} none</span></p>`;
+    html`<svg class="day" viewBox="0 0 1 1" preserveAspectRatio="none"
+aria-hidden="true"><path d="${drawBar(0, height)}"/></svg>`;
+  return html`<p class="legend">
+<span>Each bar shows the stored, verified snapshots of one day (UTC). Today is on the right.</span>
+<span>${sample(1)} most at this destination</span>
+<span>${sample(0.5)} fewer</span> <span>${sample(0)} none</span></p>`;
 }
 
 /**
@@ -105,7 +118,8 @@ function drawMonth(snapshots: readonly StoredSnapshot[], now: Date): Markup {
   const counts = days.reverse().map((day) => byDay.get(day)?.length ?? 0);
   const maxCount = Math.max(1, ...counts);
   const bars = counts.map((count, index) => drawBar(index, count / maxCount)).join('');
-  return html`<svg class="month" viewBox="0 0 30 1" preserveAspectRatio="none" role="img" aria-label="verified snapshots per day: ${counts.join(' ')}"><path d="${bars}"/></svg>`;
+  return html`<svg class="month" viewBox="0 0 30 1" preserveAspectRatio="none" role="img"
+aria-label="verified snapshots per day: ${counts.join(' ')}"><path d="${bars}"/></svg>`;
 }
 
 /** Returns the SVG path of one bar, as a vertical line. `height` is between 0 and 1. */
@@ -129,14 +143,18 @@ function renderFacts(
     'Stored snapshots verified again': html`${verified}${exception}`,
     'Restore drill': renderRelativeTime(latestDrill(destinations)?.succeeded_at, now, 'none yet'),
   };
-  return html`<dl>${Object.entries(rows).map(([title, value]) => html`<div><dt>${title}</dt><dd>${value}</dd></div>`)}</dl>`;
+  const items = Object.entries(rows).map(
+    ([title, value]) => html`<div><dt>${title}</dt><dd>${value}</dd></div>`,
+  );
+  return html`<dl>${items}</dl>`;
 }
 
 /** Renders a time relative to now, with the exact time next to it. Without a time, it shows `fallback`. */
 function renderRelativeTime(time: Time | null | undefined, now: Date, fallback: string): Markup {
   if (!time) return html`<span class="none">${fallback}</span>`;
   const ageMs = now.getTime() - Date.parse(time);
-  return html`${ageMs >= 0 ? `${formatDuration(ageMs)} ago` : `in ${formatDuration(-ageMs)}`} <small>${renderExactTime(time)}</small>`;
+  const relative = ageMs >= 0 ? `${formatDuration(ageMs)} ago` : `in ${formatDuration(-ageMs)}`;
+  return html`${relative} <small>${renderExactTime(time)}</small>`;
 }
 
 function renderExactTime(time: Time): Markup {

@@ -23,7 +23,9 @@ export function adviseForMissing(
   let search: Advice;
   if (destination.moved_from) {
     const subject = hasCopies ? 'the others' : 'they';
-    search = `${subject} might still be at ${destination.moved_from}: copy that directory or prefix to the new location`;
+    search =
+      `${subject} might still be at ${destination.moved_from}: ` +
+      'copy that directory or prefix to the new location';
   } else {
     const nextStep = adviseVersions(destination, state) ?? 'so look for a backup of this destination';
     search = advise`no other destination has ${hasCopies ? 'the others' : 'a copy'}, ${nextStep}`;
@@ -91,7 +93,10 @@ function adviseVersions(
   if (driver?.advice?.undelete) return `so ${driver.advice.undelete}`;
   if (!driver?.hasVersions) return undefined;
   if (includes_deleted)
-    return 'and this listing already includes older versions, so check whether your provider can undelete objects (docs/providers.md)';
+    return (
+      'and this listing already includes older versions, ' +
+      'so check whether your provider can undelete objects (docs/providers.md)'
+    );
   const destinationFlag = state.destinations.length > 1 ? ` --destination ${toShellWord(name)}` : '';
   // The watcher's host has no `snapshot.json`, and its unit reads this file instead.
   const isWatcherUnit = state.role === 'watcher' && state.supervisor === 'systemd';
@@ -111,7 +116,8 @@ export function addOtherCauses(repair: Advice, destination: DestinationState, st
     : repair;
   const accept = advise`If they were deleted on purpose, run ${acceptCommand('missing', [destination], state)}`;
   const declare =
-    'If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does';
+    'If a lifecycle rule or a script deletes old files there, ' +
+    'set "expires_after" for this destination to the age at which it does';
   const unreadable = destination.read_failure
     ? '. This host cannot read the catalog, so retention on another node might have deleted them'
     : '';

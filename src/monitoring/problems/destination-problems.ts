@@ -21,7 +21,10 @@ import { hasMassDeletion } from './reporter.ts';
 
 const FIND_WRITER = 'find out who can write there';
 const SEPARATE_CLUSTERS =
-  'if this cluster has replaced that one, move the suspicious snapshots and their files in manifests/ to another location. If both clusters still use this location, check "addr", give one of them its own prefix and move its snapshots there';
+  'if this cluster has replaced that one, ' +
+  'move the suspicious snapshots and their files in manifests/ to another location. ' +
+  'If both clusters still use this location, check "addr", ' +
+  'give one of them its own prefix and move its snapshots there';
 
 /** Yields the problems with the contents of one destination, the most important first. */
 export function* checkDestinationContents(
@@ -76,7 +79,9 @@ function* checkClone(destination: DestinationState, state: ClusterState): Genera
   const breaks = destination.catalog?.breaks ?? [];
   if (!showsClone(breaks)) return;
   const hosts = listNames([...new Set(breaks.map(({ node }) => node))].sort());
-  const fact = `a clone of this cluster stores snapshots here too, so retention is paused (noticed at snapshots from ${hosts})`;
+  const fact =
+    'a clone of this cluster stores snapshots here too, ' +
+    `so retention is paused (noticed at snapshots from ${hosts})`;
   const advice = advise`stop the clone or give it its own prefix. Then run ${cli('snapshot')} on the
     original's leader, and ${acceptCommand('clone', [destination], state)}.
     ${cli('list')} shows the host of each snapshot. If you delete those of the clone,

@@ -136,9 +136,11 @@ async function lookUpConfiguredToken(
 }
 
 const USED_UP_ADVICE =
-  'provide a new wrapped secret_id: each start of the daemon needs one. If it was already new, an attacker might have used it: revoke all secret IDs of this role';
+  'provide a new wrapped secret_id: each start of the daemon needs one. If it was already new, ' +
+  'an attacker might have used it: revoke all secret IDs of this role';
 const REPLACED_ADVICE =
-  'revoke all secret IDs of this role, because an attacker might have replaced this one. Then provide a new wrapped secret_id';
+  'revoke all secret IDs of this role, because an attacker might have replaced this one. ' +
+  'Then provide a new wrapped secret_id';
 
 /**
  * Returns the AppRole secret ID in a wrapping token. First checks where the token was created, because an

@@ -5,7 +5,7 @@ import * as v from 'valibot';
 import { DateString, type Parsed } from '../base/schema.ts';
 import { HOUR_MS } from '../base/units.ts';
 import { hasCode, SnapshotError } from '../errors.ts';
-import { type Manifest, ManifestSchema, isSavedByRecovery } from './manifest.ts';
+import { isSavedByRecovery, type Manifest, ManifestSchema } from './manifest.ts';
 
 /**
  * The errors for a file that a destination lists, but refuses to send. They must not fail the whole listing,

@@ -37,9 +37,9 @@ export interface ClusterAlerts {
  */
 export function findAlerts(state: ClusterState, now: Date, skipDelays: boolean): ClusterAlerts {
   const { cluster, key } = state;
-  const all = runChecks(state, now).map((finding) => {
-    const problem = toProblem(finding, state);
-    const shared_fix = formatSharedFix(finding.advice, state);
+  const all = runChecks(state, now).map((draft) => {
+    const problem = toProblem(draft, state);
+    const shared_fix = formatSharedFix(draft.advice, state);
     return { id: alertIdOf(state, problem), ...problem, ...(shared_fix && { shared_fix }), cluster, key };
   });
   const toSend = all.filter((alert) => {

@@ -16,7 +16,7 @@ import { isDrillRecord, timeOfFile } from '../../snapshot/name.ts';
 import { findRestores, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { acceptCommand, addOtherCauses, adviseForDamaged, adviseForMissing, whereToWrite } from './advice.ts';
 import { addRetry, withRetrySteps } from './fix.ts';
-import { type Finding, listNames, MAX_LISTED_NAMES, toCause, toFinding } from './problem.ts';
+import { draftProblem, listNames, MAX_LISTED_NAMES, type ProblemDraft, toCause } from './problem.ts';
 import { hasMassDeletion } from './reporter.ts';
 
 const FIND_WRITER = 'find out who can write there';
@@ -30,7 +30,7 @@ const SEPARATE_CLUSTERS =
 export function* checkDestinationContents(
   destination: DestinationState,
   state: ClusterState,
-): Generator<Finding> {
+): Generator<ProblemDraft> {
   yield* checkMissing(destination, state);
   yield* checkClone(destination, state);
   yield* checkReadable(destination, state);
@@ -46,7 +46,7 @@ export function* checkDestinationContents(
  * Reports the snapshots and restore drill records that the catalog expects, but that the last listing did not
  * find. `takeInventory` in `catalog/inventory.ts` decides which files count as missing.
  */
-function* checkMissing(destination: DestinationState, state: ClusterState): Generator<Finding> {
+function* checkMissing(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const { name, missing, missing_since: since = destination.since } = destination;
   const { snapshots = [], drills = [] } = Object.groupBy(missing, (file) =>
     isDrillRecord(file) ? 'drills' : 'snapshots',
@@ -56,14 +56,14 @@ function* checkMissing(destination: DestinationState, state: ClusterState): Gene
     const fact = `${sayMissing(snapshots, 'snapshot')}, latest from ${formatTime(new Date(timeOfFile(latest)))}`;
     const advice = addOtherCauses(adviseForMissing(snapshots, destination, state), destination, state);
     const cause = { code: 'snapshot_missing', fact, advice, since } as const;
-    yield toFinding('missing', cause, { destination: name, level: 'failing', count: snapshots.length });
+    yield draftProblem('missing', cause, { destination: name, level: 'failing', count: snapshots.length });
   }
   if (drills.length > 0) {
     // If a signing key is configured, a drill record that someone has replaced also counts as missing. So the
     // message says "missing or changed".
     const fact = `${sayMissing(drills, 'restore drill record')} or changed`;
     const advice = addOtherCauses(FIND_WRITER, destination, state);
-    yield toFinding('drill_records', { code: 'suspicious', fact, advice, since }, { destination: name });
+    yield draftProblem('drill_records', { code: 'suspicious', fact, advice, since }, { destination: name });
   }
 }
 
@@ -75,7 +75,7 @@ function sayMissing({ length }: readonly unknown[], noun: string): string {
  * Checks that no clone of the cluster stores its snapshots here. With a clone, the breaks switch back and
  * forth between two histories.
  */
-function* checkClone(destination: DestinationState, state: ClusterState): Generator<Finding> {
+function* checkClone(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const breaks = destination.catalog?.breaks ?? [];
   if (!showsClone(breaks)) return;
   const hosts = listNames([...new Set(breaks.map(({ node }) => node))].sort());
@@ -87,17 +87,17 @@ function* checkClone(destination: DestinationState, state: ClusterState): Genera
     ${cli('list')} shows the host of each snapshot. If you delete those of the clone,
     also run ${acceptCommand('missing', [destination], state)}`;
   const since = toTime(timeOfFile(breaks[0]!.name));
-  yield toFinding('clone', { code: 'suspicious', fact, advice, since }, { destination: destination.name });
+  yield draftProblem('clone', { code: 'suspicious', fact, advice, since }, { destination: destination.name });
 }
 
-function* checkReadable(destination: DestinationState, state: ClusterState): Generator<Finding> {
+function* checkReadable(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const { name, snapshots, read_failure: failure } = destination;
   if (failure) {
     const effect = 'Until then, each node only deletes its own snapshots, and mass deletions go unnoticed';
     const accept = advise`. To begin a new catalog instead, run ${acceptCommand('missing', [destination], state)}`;
     const cause = withRetrySteps(failure, state, 'check');
     const advice = advise`${cause.advice}. ${effect}${failure.code === 'storage_denied' ? '' : accept}`;
-    yield toFinding('unreadable', { ...cause, advice }, { destination: name });
+    yield draftProblem('unreadable', { ...cause, advice }, { destination: name });
     return;
   }
   const unreadable = snapshots.filter((snapshot) => snapshot.state === 'unreadable');
@@ -108,13 +108,13 @@ function* checkReadable(destination: DestinationState, state: ClusterState): Gen
 }
 
 /** A listing stops early if a destination has too many files. */
-function* checkFileCount(destination: DestinationState, state: ClusterState): Generator<Finding> {
+function* checkFileCount(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const { name, snapshots, has_more, listed_at: since = state.at } = destination;
   if (!has_more) return;
   const fact = `too many files, so only the latest ${snapshots.length} snapshots are checked`;
   const remove = 'delete old snapshots there, and files that do not belong there';
   const advice = advise`${addRetry(remove, state, 'check')}. ${acceptIfMissing(destination, state)}`;
-  yield toFinding('too_many_files', { code: 'failed', fact, advice, since }, { destination: name });
+  yield draftProblem('too_many_files', { code: 'failed', fact, advice, since }, { destination: name });
 }
 
 /** Returns the last step of a fix that removes snapshots which the catalog might still expect. */
@@ -122,7 +122,7 @@ function acceptIfMissing(destination: DestinationState, state: ClusterState): Ad
   return advise`If snapshots are then reported as missing, run ${acceptCommand('missing', [destination], state)}`;
 }
 
-function* checkDamaged(destination: DestinationState, state: ClusterState): Generator<Finding> {
+function* checkDamaged(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const { name, snapshots, listed_at = state.at } = destination;
   const damaged = snapshots.filter(
     (snapshot) => snapshot.state === 'damaged' || wasOverwritten(snapshot, listed_at),
@@ -140,7 +140,7 @@ function wasOverwritten({ state, manifest, stored_at }: StoredSnapshot, listedAt
   return state === 'unverified' && manifest !== undefined && !isNew;
 }
 
-function* checkSuspicious(destination: DestinationState, state: ClusterState): Generator<Finding> {
+function* checkSuspicious(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const { name, snapshots } = destination;
   const suspicious = snapshots.filter((snapshot) => snapshot.state === 'suspicious');
   const ourClusterId = state.vault.id;
@@ -155,7 +155,7 @@ function* checkSuspicious(destination: DestinationState, state: ClusterState): G
   yield* describeBadSnapshots(name, suspicious, 'suspicious', advice);
 }
 
-function* checkUnsigned({ name, snapshots }: DestinationState, state: ClusterState): Generator<Finding> {
+function* checkUnsigned({ name, snapshots }: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const unsigned = snapshots.filter(({ is_unsigned }) => is_unsigned);
   const sign = advise`if all unsigned snapshots are yours, run ${cli('verify --all --sign')}${whereToWrite(state)}`;
   const remove = addRetry(`If not, ${FIND_WRITER}, and move the others away`, state, 'check');
@@ -166,14 +166,14 @@ function* checkUnsigned({ name, snapshots }: DestinationState, state: ClusterSta
  * Checks that the latest snapshot has the configured object lock and encryption key. Only a new snapshot can
  * show that a wrong lock or key is corrected, so the fix says to take a snapshot.
  */
-function* checkProtection(destination: DestinationState, state: ClusterState): Generator<Finding> {
+function* checkProtection(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const { name, protection_failure: failure } = destination;
   if (failure)
-    yield toFinding('protection', withRetrySteps(failure, state, 'snapshot'), { destination: name });
+    yield draftProblem('protection', withRetrySteps(failure, state, 'snapshot'), { destination: name });
 }
 
-function* checkAlias({ name, alias_failure: failure }: DestinationState): Generator<Finding> {
-  if (failure) yield toFinding('alias', toCause(failure), { destination: name });
+function* checkAlias({ name, alias_failure: failure }: DestinationState): Generator<ProblemDraft> {
+  if (failure) yield draftProblem('alias', toCause(failure), { destination: name });
 }
 
 const CODES_BY_TOPIC = {
@@ -188,19 +188,19 @@ function* describeBadSnapshots(
   snapshots: readonly StoredSnapshot[],
   topic: keyof typeof CODES_BY_TOPIC,
   advice: Advice,
-): Generator<Finding> {
+): Generator<ProblemDraft> {
   const [latest] = snapshots;
   if (latest === undefined) return;
   const { name, why, taken_at: since } = latest;
   const fact = `${formatCount(snapshots.length, `${topic} snapshot`)}: ${name}: ${why}`;
   const cause = { code: CODES_BY_TOPIC[topic], fact, advice, since };
   if (topic === 'damaged')
-    yield toFinding(topic, cause, { destination, level: 'failing', count: snapshots.length });
-  else yield toFinding(topic, cause, { destination });
+    yield draftProblem(topic, cause, { destination, level: 'failing', count: snapshots.length });
+  else yield draftProblem(topic, cause, { destination });
 }
 
 /** All destinations record the same deletion, so this returns a single problem for the whole cluster. */
-export function checkMassDeletions(state: ClusterState): readonly Finding[] {
+export function checkMassDeletions(state: ClusterState): readonly ProblemDraft[] {
   const affected = state.destinations.filter(hasMassDeletion);
   const deletions = affected.flatMap(({ catalog }) => catalog?.losses ?? []);
   if (deletions.length === 0) return [];
@@ -227,7 +227,9 @@ export function checkMassDeletions(state: ClusterState): readonly Finding[] {
     : advise`to get the secrets back, ${recover}. After that, or if the deletion was intended, run ${accept}`;
   const advice = advise`${explainUnknownPaths(deletions)}${steps}.
     The last snapshot from before the deletion is kept until then`;
-  return [toFinding('mass_deletion', { code: 'suspicious', fact, advice, since }, { count: texts.length })];
+  return [
+    draftProblem('mass_deletion', { code: 'suspicious', fact, advice, since }, { count: texts.length }),
+  ];
 }
 
 /** Says how to get the paths of the engines that only have a UUID. The result is empty if there are none. */

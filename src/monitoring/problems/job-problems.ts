@@ -10,14 +10,14 @@ import {
 import { advise, cli, meaningOf } from '../../errors.ts';
 import { errorOfTestResult, isDamage, needsUnsealKeys } from '../../storage/snapshots/markers.ts';
 import { addReload, withRetrySteps } from './fix.ts';
-import { type Cause, type Finding, toCause, toFinding } from './problem.ts';
+import { type Cause, draftProblem, type ProblemDraft, toCause } from './problem.ts';
 
 const REPORTED_JOBS = [
   { topic: 'retention', prefix: 'cannot delete old snapshots: ', command: 'prune' },
   { topic: 'verification', prefix: 'cannot verify stored snapshots: ', command: 'verify' },
 ] as const;
 
-export function* checkProcess(state: ClusterState): Generator<Finding> {
+export function* checkProcess(state: ClusterState): Generator<ProblemDraft> {
   const { process_failures = {}, destinations } = state;
   const { configuration: configurationFailure, secret_store, notify, listen } = process_failures;
 
@@ -25,31 +25,33 @@ export function* checkProcess(state: ClusterState): Generator<Finding> {
     const invalid = toCause(configurationFailure);
     const cause = { ...invalid, advice: addReload(invalid.advice, state) };
     // If the state has destinations, the daemon still runs with an earlier, valid configuration.
-    if (destinations.length > 0) yield toFinding('configuration', cause);
+    if (destinations.length > 0) yield draftProblem('configuration', cause);
     else
-      yield toFinding('configuration', cause, {
+      yield draftProblem('configuration', cause, {
         prefix: 'no snapshots because of an invalid configuration: ',
         level: 'failing',
       });
   }
 
-  if (secret_store) yield toFinding('secret_store', withRetrySteps(secret_store, state));
+  if (secret_store) yield draftProblem('secret_store', withRetrySteps(secret_store, state));
   if (notify)
-    yield toFinding('notify', withRetrySteps(notify, state, 'check --send-alert'), {
+    yield draftProblem('notify', withRetrySteps(notify, state, 'check --send-alert'), {
       prefix: 'cannot deliver alerts: ',
     });
   // The daemon retries listening within seconds, so the fix needs no command.
   if (listen)
-    yield toFinding('listen', withRetrySteps(listen, state), { prefix: 'cannot serve status and metrics: ' });
+    yield draftProblem('listen', withRetrySteps(listen, state), {
+      prefix: 'cannot serve status and metrics: ',
+    });
 }
 
-export function* checkJobs(state: ClusterState): Generator<Finding> {
+export function* checkJobs(state: ClusterState): Generator<ProblemDraft> {
   for (const { topic, prefix, command } of REPORTED_JOBS) {
     const { failure, errors = {} } = state.jobs[topic] ?? {};
-    if (failure) yield toFinding(topic, withRetrySteps(failure, state, command), { prefix });
+    if (failure) yield draftProblem(topic, withRetrySteps(failure, state, command), { prefix });
     for (const [destination, error] of Object.entries(errors)) {
-      if (isDamage(error)) yield toFinding('damaged', toCause(error), { destination, level: 'failing' });
-      else yield toFinding(topic, withRetrySteps(error, state, command), { prefix, destination });
+      if (isDamage(error)) yield draftProblem('damaged', toCause(error), { destination, level: 'failing' });
+      else yield draftProblem(topic, withRetrySteps(error, state, command), { prefix, destination });
     }
   }
 }
@@ -64,11 +66,11 @@ const CANARY_PREFIXES = {
  * Reports failed writes of the canary and the secrets next to it. A temporary error only counts from its
  * second run, because a single write can fail during any election.
  */
-export function* checkCanaryWrites(state: ClusterState): Generator<Finding> {
+export function* checkCanaryWrites(state: ClusterState): Generator<ProblemDraft> {
   for (const failure of state.canary_failures ?? []) {
     if (!failure.is_repeated && meaningOf(failure.code).isRetryable) continue;
     const prefix = CANARY_PREFIXES[failure.step];
-    yield toFinding('canary', withRetrySteps(failure, state, 'snapshot'), { prefix });
+    yield draftProblem('canary', withRetrySteps(failure, state, 'snapshot'), { prefix });
   }
 }
 
@@ -76,19 +78,19 @@ export function* checkCanaryWrites(state: ClusterState): Generator<Finding> {
  * Reports a failure to remove temporary files. If a snapshot or a listing has failed, too, that problem
  * already shows the cause, so the cleanup is not reported.
  */
-export function* checkCleanup(state: ClusterState): Generator<Finding> {
+export function* checkCleanup(state: ClusterState): Generator<ProblemDraft> {
   const { jobs, destinations } = state;
   const { cleanup, snapshot } = jobs;
   if (!cleanup) return;
   const prefix = 'cannot remove temporary files: ';
   if (cleanup.failure && !snapshot?.failure)
-    yield toFinding('cleanup', withRetrySteps(cleanup.failure, state, 'check'), { prefix });
+    yield draftProblem('cleanup', withRetrySteps(cleanup.failure, state, 'check'), { prefix });
   for (const { name, failure, reachable_since = '' } of destinations) {
     const error = cleanup.errors[name];
     // Ignore the error if the destination fails now, or if the cleanup began before the destination's last
     // outage ended. The outage explains the error.
     if (!error || failure || snapshot?.errors[name] || cleanup.started_at < reachable_since) continue;
-    yield toFinding('cleanup', withRetrySteps(error, state, 'check'), { prefix, destination: name });
+    yield draftProblem('cleanup', withRetrySteps(error, state, 'check'), { prefix, destination: name });
   }
 }
 
@@ -97,7 +99,7 @@ export function* checkCleanup(state: ClusterState): Generator<Finding> {
  * reported even after a later drill at another destination, because that later drill does not show that the
  * damage is repaired.
  */
-export function* checkDrill({ node, jobs, destinations }: ClusterState): Generator<Finding> {
+export function* checkDrill({ node, jobs, destinations }: ClusterState): Generator<ProblemDraft> {
   const { ended_at = '', failure } = jobs.drill ?? {};
   const withDamage = destinations.filter(({ last_drill }) => last_drill?.error && isDamage(last_drill.error));
   const recorded = latestDrill(withDamage) ?? latestDrill(destinations);
@@ -110,8 +112,8 @@ export function* checkDrill({ node, jobs, destinations }: ClusterState): Generat
     // record. Without signatures, an attacker could put a command into that record, so only a plain host name
     // is shown.
     const host = /^[\w.-]+$/.test(recorded.by) ? recorded.by : 'the host of that drill';
-    yield toFinding('drill', withNextDrill(recordedFailure, host), { prefix });
-  } else if (failure) yield toFinding('drill', withNextDrill(failure, node), { prefix });
+    yield draftProblem('drill', withNextDrill(recordedFailure, host), { prefix });
+  } else if (failure) yield draftProblem('drill', withNextDrill(failure, node), { prefix });
 }
 
 /**

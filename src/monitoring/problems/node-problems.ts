@@ -1,40 +1,40 @@
 import { formatDuration, formatTime, MINUTE_MS } from '../../base/units.ts';
 import type { ClusterState } from '../../cluster/state/cluster-state.ts';
 import { withRetrySteps } from './fix.ts';
-import { type Finding, toFinding } from './problem.ts';
+import { draftProblem, type ProblemDraft } from './problem.ts';
 
-export function* checkNode(state: ClusterState): Generator<Finding> {
+export function* checkNode(state: ClusterState): Generator<ProblemDraft> {
   yield* checkToken(state);
   yield* checkKeys(state);
   yield* checkClock(state);
 }
 
-function* checkToken(state: ClusterState): Generator<Finding> {
+function* checkToken(state: ClusterState): Generator<ProblemDraft> {
   const { node, role, vault } = state;
   if (!vault.token_failure) return;
   const failure = withRetrySteps(vault.token_failure, state);
   const expiresAt = vault.token_expires_at;
   if (expiresAt) {
     const expires = expiresAt <= state.at ? 'has expired' : `expires at ${formatTime(new Date(expiresAt))}`;
-    yield toFinding('token', failure, { prefix: `Vault token on ${node} ${expires}: ` });
+    yield draftProblem('token', failure, { prefix: `Vault token on ${node} ${expires}: ` });
   } else if (role === 'standby') {
     // A standby that cannot log in is reported, because it can become the leader at any time. The leader
     // needs no such problem, because its failed snapshots already show the cause.
-    yield toFinding('token', failure, { prefix: `${node} cannot log in to Vault: ` });
+    yield draftProblem('token', failure, { prefix: `${node} cannot log in to Vault: ` });
   }
 }
 
-function* checkKeys(state: ClusterState): Generator<Finding> {
+function* checkKeys(state: ClusterState): Generator<ProblemDraft> {
   if (!state.key_failure) return;
   const prefix = `${state.node} cannot sign or encrypt snapshots if it becomes the leader: `;
-  yield toFinding('access', withRetrySteps(state.key_failure, state), { prefix });
+  yield draftProblem('access', withRetrySteps(state.key_failure, state), { prefix });
 }
 
-function* checkClock({ node, at: checkedAt, vault }: ClusterState): Generator<Finding> {
+function* checkClock({ node, at: checkedAt, vault }: ClusterState): Generator<ProblemDraft> {
   const skewMs = Math.abs(vault.skew_ms ?? 0);
   if (skewMs > MINUTE_MS) {
     const fact = `clock skew between Vault and ${node}: ${formatDuration(skewMs)}`;
     const advice = 'correct the wrong clock: snapshot names and retention depend on the time';
-    yield toFinding('clock', { code: 'failed', fact, advice, since: checkedAt });
+    yield draftProblem('clock', { code: 'failed', fact, advice, since: checkedAt });
   }
 }

@@ -23,7 +23,7 @@ export const ProblemSchema = v.object({
 export type Problem = Parsed<typeof ProblemSchema>;
 
 /** A problem whose fix is not written yet, because its commands depend on who gets it. */
-export interface Finding extends Omit<Problem, 'fix'> {
+export interface ProblemDraft extends Omit<Problem, 'fix'> {
   readonly advice: Advice;
 }
 
@@ -33,16 +33,16 @@ export function toCause(failure: Failure): Cause {
   return { ...partsOf(failure), code: failure.code, since: failure.since };
 }
 
-interface FindingDetails extends Partial<Pick<Problem, 'destination' | 'level' | 'count'>> {
+interface ProblemDetails extends Partial<Pick<Problem, 'destination' | 'level' | 'count'>> {
   readonly prefix?: string;
 }
 
-/** By default, a finding is about the whole cluster and has the level `attention`. */
-export function toFinding(
+/** By default, a problem is about the whole cluster and has the level `attention`. */
+export function draftProblem(
   topic: Topic,
   cause: Cause,
-  { prefix = '', ...details }: FindingDetails = {},
-): Finding {
+  { prefix = '', ...details }: ProblemDetails = {},
+): ProblemDraft {
   const { code, advice, since } = cause;
   // The description of a problem already names its destination, or Vault.
   const message = `${prefix}${formatMessage(cause, details.destination ?? 'vault')}`;

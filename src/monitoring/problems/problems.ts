@@ -17,23 +17,23 @@ import { checkDestinationContents, checkMassDeletions } from './destination-prob
 import { formatFix } from './fix.ts';
 import { checkCanaryWrites, checkCleanup, checkDrill, checkJobs, checkProcess } from './job-problems.ts';
 import { checkNode } from './node-problems.ts';
-import { type Finding, formatRemainder, listNames, type Problem, sentenceOf } from './problem.ts';
+import { formatRemainder, listNames, type Problem, type ProblemDraft, sentenceOf } from './problem.ts';
 import { visibleDestinations } from './reporter.ts';
 import { checkSnapshots } from './snapshot-problems.ts';
 
 /** Returns all problems of a cluster, worst first. The result only depends on the state and the time. */
 export function findProblems(state: ClusterState, now: Date): readonly Problem[] {
-  return runChecks(state, now).map((finding) => toProblem(finding, state));
+  return runChecks(state, now).map((draft) => toProblem(draft, state));
 }
 
-export function toProblem({ advice, ...finding }: Finding, state: ClusterState): Problem {
-  return { ...finding, fix: formatFix(advice, state) };
+export function toProblem({ advice, ...draft }: ProblemDraft, state: ClusterState): Problem {
+  return { ...draft, fix: formatFix(advice, state) };
 }
 
-export function runChecks(state: ClusterState, now: Date): readonly Finding[] {
+export function runChecks(state: ClusterState, now: Date): readonly ProblemDraft[] {
   // The checks run in order of importance. If several checks find a problem with the same topic and
   // destination, only the first of those problems is kept.
-  const findings = [
+  const drafts = [
     ...checkSnapshots(state, now),
     ...state.destinations.flatMap((destination) => [...checkDestinationContents(destination, state)]),
     ...checkMassDeletions(state),
@@ -44,8 +44,8 @@ export function runChecks(state: ClusterState, now: Date): readonly Finding[] {
     ...checkDrill(state),
     ...checkNode(state),
   ];
-  const problems = new Map<string, Finding>();
-  for (const problem of findings) {
+  const problems = new Map<string, ProblemDraft>();
+  for (const problem of drafts) {
     const key = `${problem.topic}/${problem.destination ?? ''}`;
     if (!problems.has(key)) problems.set(key, problem);
   }

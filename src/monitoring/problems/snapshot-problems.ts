@@ -3,7 +3,7 @@ import { isOverdue, lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState, DestinationState, Failure } from '../../cluster/state/cluster-state.ts';
 import { advise, cli, meaningOf } from '../../errors.ts';
 import { withRetrySteps } from './fix.ts';
-import { type Cause, type Finding, toFinding } from './problem.ts';
+import { type Cause, draftProblem, type ProblemDraft } from './problem.ts';
 import { reportsForCluster, visibleDestinations } from './reporter.ts';
 
 /**
@@ -11,7 +11,7 @@ import { reportsForCluster, visibleDestinations } from './reporter.ts';
  * `destination-problems.ts`. Each cause becomes one problem. For example, a sealed Vault also makes runs fail
  * and snapshots overdue, but only the sealed Vault is reported.
  */
-export function* checkSnapshots(state: ClusterState, now: Date): Generator<Finding> {
+export function* checkSnapshots(state: ClusterState, now: Date): Generator<ProblemDraft> {
   const { node, role, vault, jobs } = state;
   // A former leader still has the failures of its snapshot runs in its state. They only count while this node
   // is the leader.
@@ -45,11 +45,11 @@ export function* checkSnapshots(state: ClusterState, now: Date): Generator<Findi
     const cause = withRetrySteps(vault.failure, state);
     const prefix = `Vault on ${node}: `;
     if (overdue.length > 0)
-      yield toFinding('vault', cause, { prefix: `${gap}: ${prefix}`, level: 'failing' });
-    else yield toFinding('vault', cause, { prefix });
+      yield draftProblem('vault', cause, { prefix: `${gap}: ${prefix}`, level: 'failing' });
+    else yield draftProblem('vault', cause, { prefix });
   } else if (snapshotJob?.failure) {
     const cause = withRetrySteps(snapshotJob.failure, state, 'snapshot');
-    yield toFinding('snapshots', cause, { prefix: `${gap}: `, level: 'failing' });
+    yield draftProblem('snapshots', cause, { prefix: `${gap}: `, level: 'failing' });
   } else if (role === 'leader') {
     for (const destination of overdue) yield describeSlowSnapshot(destination);
   } else if (role !== 'unknown') {
@@ -61,13 +61,13 @@ export function* checkSnapshots(state: ClusterState, now: Date): Generator<Findi
  * Reports the destinations that this standby cannot use because of its own credentials or settings. No other
  * node can see that, so it gets the topic `access`, which each node reports itself.
  */
-function* checkStandbyAccess(state: ClusterState): Generator<Finding> {
+function* checkStandbyAccess(state: ClusterState): Generator<ProblemDraft> {
   const prefix = `${state.node} cannot store snapshots if it becomes the leader: `;
   for (const destination of state.destinations) {
     const { name, failure } = destination;
     // A listing can need the signing key, too. The problem about that key then already shows the cause.
     if (!failure || !lacksAccess(destination) || failure.code === state.key_failure?.code) continue;
-    yield toFinding('access', withoutPath(withRetrySteps(failure, state)), { prefix, destination: name });
+    yield draftProblem('access', withoutPath(withRetrySteps(failure, state)), { prefix, destination: name });
   }
 }
 
@@ -90,12 +90,12 @@ function describeFailedDestination(
   { failure, hasUploadFailed }: { readonly failure: Failure; readonly hasUploadFailed: boolean },
   state: ClusterState,
   now: Date,
-): Finding {
+): ProblemDraft {
   const { name } = destination;
   if (hasUploadFailed) {
     // The next attempt to upload can be an hour away, so the fix includes the command that retries now.
     const prefix = `${describeGap([destination])}: `;
-    return toFinding('snapshots', withoutPath(withRetrySteps(failure, state, 'snapshot')), {
+    return draftProblem('snapshots', withoutPath(withRetrySteps(failure, state, 'snapshot')), {
       prefix,
       destination: name,
       level: 'failing',
@@ -104,7 +104,7 @@ function describeFailedDestination(
 
   // A failed listing is retried every minute, so the fix needs no command.
   const level = isOverdue(destination, now) ? 'failing' : 'attention';
-  return toFinding('snapshots', withoutPath(withRetrySteps(failure, state)), {
+  return draftProblem('snapshots', withoutPath(withRetrySteps(failure, state)), {
     prefix: 'cannot list snapshots: ',
     destination: name,
     level,
@@ -144,18 +144,18 @@ function describeGap(destinations: readonly DestinationState[]): string {
 /**
  * Describes an overdue snapshot on the leader. No failure is on record, so the run must still be in progress.
  */
-function describeSlowSnapshot(destination: DestinationState): Finding {
+function describeSlowSnapshot(destination: DestinationState): ProblemDraft {
   const fact = `${describeGap([destination])}: one is in progress`;
   const advice = "if it takes too long, check this daemon's log";
   const cause = { code: 'stale', fact, advice, since: destination.overdue_at } as const;
-  return toFinding('snapshots', cause, { destination: destination.name });
+  return draftProblem('snapshots', cause, { destination: destination.name });
 }
 
 /**
  * Describes an overdue snapshot on a standby or a watcher, which cannot see the cause. All standbys use the
  * same text.
  */
-function describeInactiveLeader(destination: DestinationState, state: ClusterState, now: Date): Finding {
+function describeInactiveLeader(destination: DestinationState, state: ClusterState, now: Date): ProblemDraft {
   const { name, due_at: since } = destination;
   const { reason, leader_tried_at: triedAt } = state;
   const gap = describeGap([destination]);
@@ -169,5 +169,5 @@ function describeInactiveLeader(destination: DestinationState, state: ClusterSta
     ? `Its daemon last tried to take a snapshot at ${formatTime(new Date(triedAt))}`
     : 'Its daemon might have stopped, or cannot store snapshots';
   const cause = { code: 'stale', fact, advice: advise`${fix}. ${lastActivity}`, since } as const;
-  return toFinding('snapshots', cause, { destination: name, level: 'failing' });
+  return draftProblem('snapshots', cause, { destination: name, level: 'failing' });
 }

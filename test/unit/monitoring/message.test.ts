@@ -1,5 +1,4 @@
 import { expect, it } from 'vitest';
-import { toFailure } from '../../../src/cluster/state/cluster-state.ts';
 import { advise, cli, SnapshotError } from '../../../src/errors.ts';
 import { findAlerts } from '../../../src/monitoring/alerts/cluster-alerts.ts';
 import { type Notice, renderAlertJson, renderAlertText } from '../../../src/monitoring/alerts/message.ts';
@@ -96,7 +95,7 @@ it('groups 1,000 clusters with the same problem, and lists them all in the JSON'
 
 it('does not limit the fix for several clusters to the first one', () => {
   const error = new SnapshotError('refused', 'paused', { advice: advise`run ${cli('prune')}` });
-  const retention = exampleJob({ failure: toFailure(error, NOW) });
+  const retention = exampleJob({ failure: { ...error.toJSON(), since: NOW.toISOString() } });
   const firing = ['shop', 'bank'].flatMap((name) => {
     const state = exampleState({ cluster: name, key: name, supervisor: undefined, jobs: { retention } });
     return findAlerts(state, NOW, true).all.map((alert): Notice => ({ ...alert, kind: 'new' }));

@@ -36,11 +36,12 @@ const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
 };
 
 /** Causes that share their error code with others, but that a caller must tell apart. */
-type Condition = 'invalid token' | 'lost version' | 'response too long';
+type Condition = 'invalid token' | 'lost version' | 'no network' | 'not JSON' | 'response too long';
 
 const CONDITIONS: readonly (readonly [pattern: RegExp, Condition])[] = [
   [/invalid token/, 'invalid token'],
   [/could not find version data/, 'lost version'],
+  [/\bdial (tcp|udp|unix)\b|network is unreachable|connection refused/i, 'no network'],
 ];
 
 export const SNAPSHOT_API_PATH = 'sys/storage/raft/snapshot';
@@ -85,9 +86,18 @@ export function unreachableError(path: string, fact: string): SnapshotError {
 }
 
 export function responseTooLongError(path: string): SnapshotError {
-  const fact = 'the response is too long';
-  const cause = Object.assign(new Error(fact), { condition: 'response too long' satisfies Condition });
-  return vaultError('vault_unreachable', fact, { path, cause });
+  return unreadableResponseError(path, 'the response is too long', 'response too long');
+}
+
+export function notJsonError(path: string, body: unknown): SnapshotError {
+  return unreadableResponseError(path, `${describeBody(body)} instead of JSON`, 'not JSON');
+}
+
+function unreadableResponseError(path: string, fact: string, condition: Condition): SnapshotError {
+  return vaultError('vault_unreachable', fact, {
+    path,
+    cause: Object.assign(new Error(fact), { condition }),
+  });
 }
 
 export function hasCondition(error: unknown, condition: Condition): boolean {
@@ -176,7 +186,7 @@ function redactSecrets(text: string, { token, body = {} }: FailedCall): string {
 }
 
 /** Describes a response that is not JSON. Does not quote it, because it might contain secrets. */
-export function describeBody(body: unknown): string {
+function describeBody(body: unknown): string {
   return /^\s*<(!doctype|html|head|body|\?xml)/i.test(String(body)) ? 'an HTML page' : 'plain text';
 }
 

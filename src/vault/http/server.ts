@@ -15,8 +15,8 @@ import { JsonObject } from '../../base/schema.ts';
 import type { Secret } from '../../base/secret.ts';
 import { SnapshotError, throwIfAborted, tryOrUndefined } from '../../errors.ts';
 import {
-  describeBody,
   type ErrorResponse,
+  notJsonError,
   parseResponse,
   responseTooLongError,
   toResponseError,
@@ -220,7 +220,7 @@ export class Server {
         throw toResponseError(response, { path, token, ...(json && { body: json }) });
       if (isRecord(body)) return body;
       if (body === '') return {};
-      throw unreachableError(path, `${describeBody(body)} instead of JSON`);
+      throw notJsonError(path, body);
     } catch (error) {
       throwIfAborted(signal);
       throw toVaultError(error, address);

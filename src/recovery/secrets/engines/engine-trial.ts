@@ -10,7 +10,7 @@ import { Secret } from '../../../base/secret.ts';
 import { formatCount } from '../../../base/units.ts';
 import { ignoreCodes, SnapshotError, toExpectedError } from '../../../errors.ts';
 import * as api from '../../../vault/api.ts';
-import { parseResponse } from '../../../vault/errors.ts';
+import { hasCondition, parseResponse } from '../../../vault/errors.ts';
 import { isSafeName, requestPath, singleSegment } from '../../../vault/http/request-path.ts';
 import * as kv from '../../../vault/kv.ts';
 import type { Recovery } from '../../recovery.ts';
@@ -23,13 +23,6 @@ import { writeRecords } from './write-records.ts';
 
 /** How many entries of each list are read. A PKI engine can have a million certificates. */
 const MAX_ENTRIES_PER_LIST = 100;
-/**
- * Matches the errors for a response that cannot be parsed as JSON, such as a certificate or a very long list.
- * Such an error is harmless, because it shows that the engine has responded.
- */
-const NOT_JSON = /(instead of JSON|is too long)$/;
-/** Matches network errors. They are not a sign of damage, because the isolated server has no network. */
-const NO_NETWORK = /\bdial (tcp|udp|unix)\b|network is unreachable|connection refused/i;
 
 const HelpResponse = v.object({ openapi: v.nullish(v.object({ paths: v.nullish(JsonObject) })) });
 
@@ -140,9 +133,12 @@ async function readEverything({ ask, server }: LiveCluster, mount: string) {
       return await ask({ path: request, timeoutMs: ENGINE_TIMEOUT_MS });
     } catch (thrown) {
       const error = toExpectedError(thrown, server.signal);
+      // A certificate or a very long list cannot be parsed, but shows that the engine has responded.
+      if (hasCondition(error, 'not JSON') || hasCondition(error, 'response too long')) return undefined;
       // If there was no response at all, the engine probably hangs, so fail the whole test.
-      if (error.httpStatus === undefined && !NOT_JSON.test(error.message)) throw error;
-      if (Number(error.httpStatus) >= 500 && !NO_NETWORK.test(error.message)) failures.set(request, error);
+      if (error.httpStatus === undefined) throw error;
+      // A network error is no sign of damage, because the isolated server has no network.
+      if (error.httpStatus >= 500 && !hasCondition(error, 'no network')) failures.set(request, error);
       return undefined;
     }
   };

@@ -171,7 +171,10 @@ async function* decrypt(file: AsyncIterable<Uint8Array>, identity: SecretSource 
     const { message } = cause as Error;
     const mismatch = `the snapshot is not encrypted to identity (${identity.origin})`;
     if (message.startsWith('no identity matched')) throw new SnapshotError('no_identity', mismatch);
-    throw new SnapshotError('archive_corrupt', `encryption: changed or incomplete: ${message}`, { cause });
+    throw new SnapshotError('archive_corrupt', `changed or incomplete: ${message}`, {
+      subject: 'encryption',
+      cause,
+    });
   }
 }
 

@@ -36,10 +36,13 @@ export async function confirmNoUnseenLeader(
 ): Promise<void> {
   const unseen = await findUnseenLeader(recovery, snapshot.takenAt, rules);
   if (unseen === undefined) return;
-  const message = `${snapshot.name}: might be outdated: ${unseen.message}`;
-  if (rules.dryRun) return recovery.print(message);
+  const outdated = unseen.reworded({
+    subject: snapshot.name,
+    message: `might be outdated: ${unseen.message}`,
+  });
+  if (rules.dryRun) return recovery.print(outdated.message);
   const advice = `${unseen.advice}. To use the old one, add --snapshot ${snapshot.name}`;
-  await confirmOrThrow(recovery, unseen.reworded({ message, advice }), `Use ${snapshot.name} anyway?`);
+  await confirmOrThrow(recovery, outdated.reworded({ advice }), `Use ${snapshot.name} anyway?`);
 }
 
 /**

@@ -29,11 +29,12 @@ export function fileSecret(path: string): SecretSource {
  * Returns a systemd credential: a file in `$CREDENTIALS_DIRECTORY`, which systemd creates for the service.
  */
 export function credentialSecret(name: string, env: Environment): SecretSource {
+  const path = env.CREDENTIALS_DIRECTORY && join(env.CREDENTIALS_DIRECTORY, name);
   return {
     origin: `credential ${name}`,
+    ...(path && { path }),
     async read() {
-      const { CREDENTIALS_DIRECTORY: directory } = env;
-      if (directory) return readSecretFile(join(directory, name));
+      if (path) return readSecretFile(path);
       const advice =
         `add LoadCredential=${name}:/path/to/file to the systemd unit. ` +
         `In a shell, set CREDENTIALS_DIRECTORY to the file's directory`;

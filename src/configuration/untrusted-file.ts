@@ -1,3 +1,4 @@
+import { readlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { toShellWord } from '../base/text/shell-word.ts';
 import { findGroupName, findUserName } from '../base/users/accounts.ts';
@@ -45,14 +46,15 @@ async function describeFlaw({ stats, flaw, writer }: UntrustedFile): Promise<str
 async function buildRepairCommand({ path, stats, flaw }: UntrustedFile): Promise<string> {
   const file = toShellWord(path);
   if (flaw === 'writable') return `chmod go-w ${file}`;
-  const chownToRoot = `chown -h --from=${toShellWord(await findUserName(stats.uid))} root`;
-  if (stats.isSymbolicLink()) return `${chownToRoot} ${file}`;
+  // A link is created again, because its owner could change where it leads before it becomes root's.
+  if (stats.isSymbolicLink()) return `ln -sfT -- ${toShellWord(await readlink(path))} ${file}`;
 
   const daemon = await findDaemonAccount();
   const isDaemonsFile =
     isServiceFile(path) || (stats.uid === daemon?.uid && dirname(path) !== PRIVATE_DIRECTORY);
   const group = daemon && isDaemonsFile ? await findGroupName(daemon.gid) : undefined;
-  const chown = `${chownToRoot}${group ? `:${toShellWord(group)}` : ''} ${file}`;
+  const owner = toShellWord(await findUserName(stats.uid));
+  const chown = `chown -h --from=${owner} root${group ? `:${toShellWord(group)}` : ''} ${file}`;
 
   const changes: string[] = [];
   if (group && (stats.mode & GROUP_CAN_READ) === 0) changes.push('g+r');

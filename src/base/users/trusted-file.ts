@@ -12,13 +12,12 @@
 // - `path-owner.ts` finds out who can change a program or a directory.
 // - `walk-path.ts` follows a path link by link, and `accounts.ts` looks up users and groups.
 
-import { existsSync, type Stats } from 'node:fs';
-import { constants, type FileHandle, open, readFile } from 'node:fs/promises';
-import { basename, dirname } from 'node:path';
+import type { Stats } from 'node:fs';
+import { constants, open, readFile } from 'node:fs/promises';
 import type { Host } from '../host.ts';
 import { hasPrivateGroup, type User } from './accounts.ts';
 import { findOwnerWithGroup, findWriter, isRootProcess } from './path-owner.ts';
-import { type PathStep, walkPath } from './walk-path.ts';
+import { openWithoutLinks, type PathStep, walkPath } from './walk-path.ts';
 
 /** The IDs of the users whose files are trusted. */
 export type TrustedUsers = ReadonlySet<number> | 'everyone';
@@ -113,21 +112,6 @@ async function resolveLinks(requestedPath: string): Promise<{ realPath: string; 
     realPath = path;
   }
   return { realPath, links };
-}
-
-/** Linux's flag O_PATH, with which a directory can be opened without the permission to list it. */
-const ONLY_AS_PATH = 0o10000000;
-
-/**
- * Opens a path that had no links a moment ago, and throws if someone has inserted one since. O_NOFOLLOW only
- * applies to the last name in a path, so this opens one name at a time. Node has no `openat`, but a path below
- * /proc/self/fd has the same effect.
- */
-async function openWithoutLinks(realPath: string, flags = constants.O_NONBLOCK): Promise<FileHandle> {
-  const { O_DIRECTORY, O_NOFOLLOW } = constants;
-  if (realPath === '/' || !existsSync('/proc/self/fd')) return await open(realPath, flags | O_NOFOLLOW);
-  await using directory = await openWithoutLinks(dirname(realPath), ONLY_AS_PATH | O_DIRECTORY);
-  return await open(`/proc/self/fd/${directory.fd}/${basename(realPath)}`, flags | O_NOFOLLOW);
 }
 
 function requireRegularFile(stats: Stats, maxBytes: number): void {

@@ -1,7 +1,8 @@
-import type { Stats } from 'node:fs';
-import { lstat, readlink } from 'node:fs/promises';
+import { existsSync, constants as fileFlags, type Stats } from 'node:fs';
+import { type FileHandle, lstat, open, readlink } from 'node:fs/promises';
 import { constants } from 'node:os';
-import { dirname, isAbsolute, join, resolve } from 'node:path';
+import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
 import { ignoreMissing } from '../file-system.ts';
 
 /** A directory, link or file on the way along a path. */
@@ -45,13 +46,40 @@ export async function* walkPath(requestedPath: string): AsyncGenerator<PathStep>
   throw Object.assign(new Error('too many symbolic links'), { code: 'ELOOP', errno: -constants.errno.ELOOP });
 }
 
+/** Many kernels only advance the time for files every few milliseconds. */
+const FILE_CLOCK_TICK_MS = 50;
+
 /** Reads a link, and throws if it is no longer the link whose owner the caller has seen. */
 async function readSameLink(path: string, before: Stats): Promise<string> {
-  const target = await readlink(path);
-  const after = await lstat(path);
-  if (after.ino !== before.ino || after.ctimeMs !== before.ctimeMs)
+  // Renaming a link changes its ctime, but only once the clock has moved on.
+  if (Date.now() - before.ctimeMs < FILE_CLOCK_TICK_MS) await setTimeout(FILE_CLOCK_TICK_MS);
+  return await inRealDirectory(path, async (link) => {
+    const target = await readlink(link);
+    const { dev, ino, ctimeMs } = await lstat(link);
+    if (dev === before.dev && ino === before.ino && ctimeMs === before.ctimeMs) return target;
     throw new Error('changed while it was read');
-  return target;
+  });
+}
+
+/** Opens a path that had no links a moment ago, and throws if someone has inserted one since. */
+export async function openWithoutLinks(realPath: string, flags = fileFlags.O_NONBLOCK): Promise<FileHandle> {
+  return await inRealDirectory(realPath, (path) => open(path, flags | fileFlags.O_NOFOLLOW));
+}
+
+/** Linux's flag O_PATH, with which a directory can be opened without the permission to list it. */
+const ONLY_AS_PATH = 0o10000000;
+
+/**
+ * Calls `use` with a path to the same file, whose directories nobody can replace with links. Node has no `openat`,
+ * but a path below /proc/self/fd has the same effect.
+ */
+async function inRealDirectory<Result>(
+  realPath: string,
+  use: (path: string) => Promise<Result>,
+): Promise<Result> {
+  if (realPath === '/' || !existsSync('/proc/self/fd')) return await use(realPath);
+  await using directory = await openWithoutLinks(dirname(realPath), ONLY_AS_PATH | fileFlags.O_DIRECTORY);
+  return await use(`/proc/self/fd/${directory.fd}/${basename(realPath)}`);
 }
 
 function splitPath(path: string): string[] {

@@ -41,7 +41,7 @@ export async function loadConfiguration(
   // directory where `init` writes the credentials. For a configuration in /etc/vault.d, that is
   // /etc/vault-snapshotd, which only root can change. For any other configuration, it is the directory of the
   // configuration file.
-  const isServiceConfig = dirname(path) === dirname(CONFIG_PATH);
+  const isServiceConfig = dirname(resolve(path)) === dirname(CONFIG_PATH);
   const env = { CREDENTIALS_DIRECTORY: dirname(isServiceConfig ? RECOVERY_CONFIG_PATH : path), ...host.env };
   const configured = await load({
     path,

@@ -1,5 +1,5 @@
 import { realpath } from 'node:fs/promises';
-import { dirname, resolve } from 'node:path';
+import { basename, dirname, resolve } from 'node:path';
 import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { findGroupName } from '../../base/users/accounts.ts';
@@ -76,10 +76,16 @@ export async function findRealPath(path: string): Promise<string | undefined> {
   return await unlessFileSystemHangs(path, () => realpath(path)).catch(() => undefined);
 }
 
-/** Returns the commands after which only the owner of a file and the service can read it. */
+/**
+ * Returns the commands after which only the owner of a file and the service can read it. The owner of
+ * /etc/vault.d could first replace the file, or a directory above it, with a link to one of root's files. So
+ * `chgrp` gets `-h`, and only runs in the directory that the path names now.
+ */
 export async function commandToShareWithService(path: string): Promise<string> {
   const daemon = await findDaemonAccount();
   const group = daemon ? toShellWord(await findGroupName(daemon.gid)) : 'vault-snapshotd';
-  const file = toShellWord(path);
-  return `chgrp ${group} ${file} && chmod 0640 ${file}`;
+  const share = (file: string) => `chgrp -h ${group} ${toShellWord(file)} && chmod 0640 ${toShellWord(file)}`;
+  if (dirname(path) === '/etc/vault.d') return share(path);
+  const directory = toShellWord(dirname(path));
+  return `cd -P ${directory} && [ "$PWD" = ${directory} ] && ${share(`./${basename(path)}`)}`;
 }

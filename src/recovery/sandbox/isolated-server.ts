@@ -5,6 +5,7 @@ import { realpathSync, statSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { isFileSystemError } from '../../base/file-system.ts';
+import { isRootProcess, requireTrustedProgram } from '../../base/users/path-owner.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import { maskSecrets, reasonOf, SnapshotError } from '../../errors.ts';
@@ -50,6 +51,10 @@ export async function readStanzas(
     if (!needsKms && isFileSystemError(error, 'ENOENT')) return '';
     throw new SnapshotError('config_invalid', `drill.seal_file: ${file}: ${reasonOf(error)}`);
   });
+  // The server runs the programs in its plugin directory as this user.
+  if (await isRootProcess())
+    for (const [, directory = ''] of fileText.matchAll(/^[^#\n]*\bplugin_directory"?\s*=\s*"([^"]+)"/gm))
+      await requireTrustedProgram('drill.seal_file: plugin_directory', directory);
   const text = needsKms ? fileText : fileText.replace(/^\s*seal\b[^}]*\}/gm, '');
   const targets = allowedAddresses?.map(splitHostPort) ?? findKmsAddresses(text);
   return { text, targets };

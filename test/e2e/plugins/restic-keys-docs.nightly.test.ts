@@ -42,7 +42,7 @@ it('issues restic passwords with the documented commands', async () => {
   for (const { commands, notRun } of blocksOf(await readFile(PAGE, 'utf8'))) {
     if (notRun !== undefined) continue;
     const localCommands = commands
-      .replaceAll('/etc/vault.d/plugins', pathOf('plugins'))
+      .replaceAll('/usr/local/lib/vault', pathOf('plugins'))
       .replaceAll('s3:https://s3.example/backups', pathOf('restic'));
     await runShell(localCommands);
   }

@@ -1,10 +1,14 @@
 // Runs the real program as root, with files that other users can change. See also attempts.test.ts.
 
 import { execFile, spawn } from 'node:child_process';
+import { hash } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { chmod, chown, lchown, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { dirname, join } from 'node:path';
+import { text as readText } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
@@ -13,7 +17,7 @@ import { NOBODY } from '../../support/helpers/child.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
-import { BUNDLE_COMMAND } from '../../support/program/program.ts';
+import { BUNDLE_COMMAND, startProgram } from '../../support/program/program.ts';
 import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
 const exec = promisify(execFile);
@@ -543,6 +547,73 @@ describe('a path that another user can change', () => {
     expect(output).toContain(`${credentials_file}: not trusted`);
   });
 
+  it("is not used for Google's identity federation if it is a credential beside root's configuration", async () => {
+    const { write, run } = await createFixture();
+    let stolen = '';
+    const server = createServer(async (request, response) => {
+      stolen += await readText(request);
+      response.writeHead(400).end('{"error":"invalid_grant"}');
+    });
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    onTestFinished(() => void server.close());
+    await write('theirs/google', {
+      audience: 'any',
+      subject_token_type: 'urn:ietf:params:oauth:token-type:jwt',
+      token_url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+      credential_source: { file: await write('secret', ROOT_SECRET, 0o600) },
+    });
+    const credentials_file = { credential: 'google' };
+    const google_storage = { bucket: 'b', endpoint: 'https://127.0.0.1:1', credentials_file };
+    const config = await write('theirs/root.json', { google_storage });
+    await chown(config, 0, 0);
+    await run('list', config);
+    expect(stolen).toBe('');
+  });
+
+  it("is not used as the cache of root's restic, which follows links there", async () => {
+    const { home, theirs, write, link, run } = await createFixture();
+    const repository = join(home, 'repository');
+    const options = { env: { PATH, RESTIC_REPOSITORY: repository, RESTIC_PASSWORD: 'x' } };
+    await exec('restic', ['init', '--no-cache'], options);
+    const { stdout } = await exec('restic', ['cat', 'config', '--no-cache'], options);
+    const { id } = JSON.parse(stdout) as { id: string };
+    await write(`theirs/${id}/other`, '');
+    await link(join(home, 'created-by-root'), `theirs/${id}/version`);
+    const restic_storage = { repository, password: 'x', environment: { RESTIC_CACHE_DIR: theirs } };
+    await run('list', await write('root.json', { restic_storage }));
+    expect(existsSync(join(home, 'created-by-root'))).toBe(false);
+  });
+
+  it("is not shown to root's isolated server, whose plugins that user controls", async () => {
+    const { write, link } = await createFixture();
+    // This directory is like /tmp.
+    const shared = dirname(await write('shared/secret', ROOT_SECRET, 0o600));
+    await chmod(shared, 0o1777);
+    // The isolated server follows this link, and shows its target to the plugin.
+    const plugins = await link(shared, 'theirs/plugins');
+    const script = `#!/bin/sh\n{ id -u; cat ${plugins}/secret; } >${plugins}/pipe\n`;
+    const asOtherUser = { cwd: shared, uid: OTHER_USER, gid: OTHER_USER };
+    const prepare = 'printf %s "$0" >evil; chmod 0755 evil; mkfifo -m 0666 pipe';
+    await exec('sh', ['-ec', prepare, script], asOtherUser);
+    const reader = spawn('cat', ['pipe'], asOtherUser);
+    onTestFinished(() => void reader.kill('SIGKILL'));
+    let stolen = '';
+    reader.stdout.on('data', (text) => (stolen += text));
+
+    // Vault's user controls Vault's storage. While it unseals, a server runs each plugin of an unknown type.
+    const node = await vaultForTest({ extraConfig: 'raw_storage_endpoint = true' });
+    const entry = { name: 'evil', command: 'evil', sha256: hash('sha256', script, 'base64') };
+    await node.write('sys/raw/core/plugin-catalog/evil', { value: JSON.stringify(entry) });
+    const seal_file = await write('seal.hcl', `plugin_directory = "${plugins}"`, 0o600);
+    const recovery = await createRecoveryFixture(node, { drill: { seal_file } });
+    await recovery.take();
+    // With this plugin, the server never becomes active, so the drill only ends after minutes.
+    const drill = startProgram(['drill', '--config', recovery.config]);
+    await Promise.race([drill.ended, once(reader, 'close')]);
+    expect(stolen, drill.readLog()).toBe('');
+    expect(drill.readLog()).toContain(`root does not run ${plugins}`);
+  });
+
   it.each(['by its path', 'in PATH'])('is not run as restic if it is found %s', async (how) => {
     const { home, write, run } = await createFixture();
     const program = await write('bin/restic', '#!/bin/sh\n: >"$0.started"\n', 0o755);
@@ -618,6 +689,78 @@ while True: renameat2(-100, b'link', -100, b'directory', 2)`;
     for (let attempt = 0; attempt < 15; attempt++) {
       await run('check', config);
       expect(received(), `attempt ${attempt}`).not.toContain(ROOT_SECRET);
+    }
+  });
+
+  /**
+   * Like `startSwapping`, but NAME is a link of root in that namespace. The links in /proc/PID/fd belong to root
+   * if the process is not dumpable. This one leads to `target`, or else to the process's `cmdline` with `text`.
+   */
+  async function startSwappingRootsLink(
+    { theirs, write }: Fixture,
+    name: string,
+    target: string,
+    text = 'x',
+  ) {
+    const attack = `import ctypes, os, time
+libc, target = ctypes.CDLL(None), '${target}' or f'/proc/{os.getpid()}/cmdline'
+def must(result):
+  assert result >= 0
+  return result
+must(libc.unshare(0x10020000))  # A user namespace and a mount namespace.
+for file, line in [('setgroups', 'deny'), ('uid_map', '0 ${OTHER_USER} 1'), ('gid_map', '0 ${OTHER_USER} 1')]:
+  with open('/proc/self/' + file, 'w') as opened: opened.write(line)
+real = os.open('${theirs}', os.O_PATH)
+os.symlink(f'/proc/{os.getpid()}/root${theirs}/directory', 'link', dir_fd=real)
+for path in ['${theirs}'] + ([os.path.dirname(target)] if '${target}' else []):
+  must(libc.mount(b'none', path.encode(), b'tmpfs', 0, None))
+os.mkdir('${theirs}/directory')
+os.close(os.open('${theirs}/directory/${name}', os.O_CREAT))
+fd = os.open(target, os.O_CREAT if '${target}' else os.O_PATH)
+libc.prctl(4, 0)
+link = must(libc.syscall(428, -100, f'/proc/self/fd/{fd}'.encode(), 0x101))  # open_tree, without following
+must(libc.syscall(429, link, b'', -100, b'${theirs}/directory/${name}', 4))  # move_mount
+print(flush=True)
+while True:
+  libc.renameat2(real, b'link', real, b'directory', 2)
+  time.sleep(0.00001)`;
+    await write('theirs/python/sitecustomize.py', attack);
+    const pose = `export PYTHONPATH=${theirs}/python PYTHONHOME=/usr; exec bash -c 'exec -a "$0" /usr/bin/python3' "$1"`;
+    await startAsOtherUser('/', pose, text);
+  }
+
+  it("does not get root's secret with a link that seems to be root's", async () => {
+    const fixture = await createFixture();
+    const { home, vault, destination, write, run, received } = fixture;
+    const token_path = await write('theirs/directory/token', 'their-token');
+    const config = await write('root.json', { addr: vault.address, token_path, ...destination });
+    const secret = await write('private/token', ROOT_SECRET, 0o600);
+    await chmod(join(home, 'private'), 0o700);
+    await startSwappingRootsLink(fixture, 'token', secret);
+    for (let attempt = 0; attempt < 20; attempt++) {
+      await run('check', config);
+      expect(received().includes(ROOT_SECRET), `attempt ${attempt}`).toBe(false);
+    }
+  });
+
+  it("does not run a command as root with a link that seems to be root's", async () => {
+    const fixture = await createFixture();
+    const { home, vault, destination, write, run } = fixture;
+    const base = await write('theirs/directory/shop.json', destination);
+    await chown(base, 0, 0);
+    const config = await write('root.json', { base });
+    const restic_storage = {
+      repository: 'rest:http://127.0.0.1:1',
+      password: 'x',
+      binary: '/bin/ldd',
+      environment: { BASH_ENV: `$(id -u >${home}/proof)` },
+    };
+    const text = `${JSON.stringify({ addr: vault.address, restic_storage })} #`;
+    await startSwappingRootsLink(fixture, 'shop.json', '', text);
+    for (let attempt = 0; attempt < 30; attempt++) {
+      await run('drill', config);
+      const uid = await readFile(join(home, 'proof'), 'utf8').catch(() => undefined);
+      expect(uid, `attempt ${attempt}`).toBeUndefined();
     }
   });
 
@@ -717,6 +860,48 @@ describe("a fix for a file's permissions", () => {
     await link('/etc/vault-snapshotd', 'theirs/clusters.d');
     await runOnHost(fixture, '', {}, ['sh', '-c', command]);
     expect(await stat(secret)).toMatchObject({ uid: 0, gid: 0 });
+  });
+
+  it("does not share root's file if the other user replaces a readable secret with a link first", async () => {
+    const fixture = await createFixture();
+    const { home, theirs, destination, write, link } = fixture;
+    await exec('cp', ['-a', '/etc', join(home, 'etc')]);
+    const addUser =
+      'echo vault-snapshotd:x:4711:4711::/:/bin/false >>passwd; echo vault-snapshotd:x:4711: >>group';
+    await exec('sh', ['-c', addUser], { cwd: join(home, 'etc') });
+    await chown(await write('theirs/snapshot.json', destination), 0, 0);
+    const secret = await write('own/unseal-keys', ROOT_SECRET, 0o600);
+    // Any file of root that all users can read will do, if it has a line with "=".
+    await chown(await write('theirs/ca.pem', '-----BEGIN CERTIFICATE-----\nMIIBAA==\n'), 0, 0);
+    await exec('mv', ['ca.pem', 'snapshot.env'], { cwd: theirs, uid: OTHER_USER });
+    const output = await runOnHost(fixture, 'drill');
+    const [, command = ''] = /snapshot\.env: run (.*)/.exec(output) ?? [];
+
+    await exec('mv', ['snapshot.env', 'ca.pem'], { cwd: theirs, uid: OTHER_USER });
+    await link('/etc/vault-snapshotd/unseal-keys', 'theirs/snapshot.env');
+    await runOnHost(fixture, '', {}, ['sh', '-c', command]);
+    expect(command).toContain('chgrp');
+    expect(await stat(secret), output).toMatchObject({ uid: 0, gid: 0 });
+  });
+
+  it("does not make another user's link root's, because that user can change where it leads", async () => {
+    const fixture = await createFixture();
+    const { home, theirs, vault, destination, write, link, run, received } = fixture;
+    const token_path = join(theirs, 'token');
+    const settings = { addr: vault.address, token_path, ...destination };
+    const config = await write('theirs/root.json', settings);
+    await chown(config, 0, 0);
+    await link(await write('harmless', ''), 'theirs/root.env');
+    const [, command = ''] = /as root: (.*)/.exec(await run('drill', config)) ?? [];
+
+    // Root has read the empty file. Before it runs the fix, the other user replaces the link.
+    const asOtherUser = { cwd: theirs, uid: OTHER_USER };
+    await write('private/token', ROOT_SECRET, 0o600);
+    await exec('ln', ['-sf', join(home, 'private/token'), 'root.env'], asOtherUser);
+    await exec('sh', ['-c', command]);
+    await exec('sh', ['-c', 'mv root.env token || true'], asOtherUser);
+    await run('check', config);
+    expect(received().includes(ROOT_SECRET), command).toBe(false);
   });
 
   it('does not run a command in the name of the file', async () => {

@@ -137,7 +137,7 @@ describe('the systemd unit', () => {
       `mv ${CONFIG} /root && install -m 0600 /root/snapshot.json ${CONFIG}`,
     );
     await fixture.system.must('sh', '-c', 'chown nobody: /etc/vault.d && chmod 0750 /etc/vault.d');
-    const fix = `chgrp vault-snapshotd ${CONFIG} && chmod 0640 ${CONFIG}`;
+    const fix = `chgrp -h vault-snapshotd ${CONFIG} && chmod 0640 ${CONFIG}`;
     expect((await fixture.system.run('vault-snapshotd', 'check')).stderr).toContain(fix);
     expect((await fixture.system.run('systemctl', 'start', UNIT)).code).not.toBe(0);
     expect((await fixture.journal()).map(({ MESSAGE }) => MESSAGE).join('\n')).toContain(fix);
@@ -360,6 +360,28 @@ describe('a command that root runs', () => {
     expect((await restore()).stdout).toContain('nothing was changed: this was a dry run');
     // Ask as the service's user, because an ACL can make the file's mode misleading.
     await system.must('runuser', '-u', 'vault', '--', 'cat', CONFIG);
+  });
+
+  it("suggests no fix that gives root's secret to the owner of /etc/vault.d", async () => {
+    const { system } = fixture;
+    const secret = '/etc/only-for-root';
+    await stopService();
+    onTestFinished(async () => {
+      await system.must('sh', '-ec', `rm -f /etc/vault.d/snapshot.env ${secret}; chown root /etc/vault.d`);
+    });
+    const prepare = `chown nobody /etc/vault.d; (umask 077; echo key >${secret})`;
+    await system.must('sh', '-ec', prepare);
+    const asOwner = (script: string) =>
+      system.must('runuser', '-u', 'nobody', '--', 'sh', '-ec', `cd /etc/vault.d; ${script}`);
+    // The unit cannot make this file readable with an ACL, because it is root's.
+    await system.must('install', '-m', '0600', '/dev/null', '/etc/vault.d/any-file');
+    await asOwner('mv any-file snapshot.env');
+    const { stdout, stderr } = await system.run('vault-snapshotd', 'check');
+    const [, fix = ''] = /run this as root: (.*)/.exec(stdout + stderr) ?? [];
+
+    await asOwner(`ln -sf ${secret} snapshot.env`);
+    await system.run('sh', '-c', fix);
+    expect((await system.run('runuser', '-u', UNIT, '--', 'cat', secret)).stdout, fix).toBe('');
   });
 
   it('never takes the state directory away from the running daemon', async () => {

@@ -119,6 +119,10 @@ export async function prepareProgram(
   const program = deps.rootHost ? (findInPath(binary, env) ?? join('/usr/bin', binary)) : binary;
   if (deps.rootHost) await requireTrustedProgram('binary', program);
 
+  // restic follows links in its cache, so root does not use a cache that another user can change.
+  const cache = env.RESTIC_CACHE_DIR;
+  const isForeignCache = deps.rootHost && !user && cache && (await findNonRootOwner(cache));
+
   const access = {
     repository: withRestCredentials(repository, env),
     hotRepository: hotRepository && withRestCredentials(hotRepository, env),
@@ -127,7 +131,7 @@ export async function prepareProgram(
   };
   return {
     binary: program,
-    args: dialect.globalArgs(options, useCache ? env.RESTIC_CACHE_DIR : undefined),
+    args: dialect.globalArgs(options, useCache && !isForeignCache ? cache : undefined),
     env: { ...dialect.variables(access, env), ...env },
     secrets: [repositoryPassword, ...Object.values(configuredEnv)],
     user,

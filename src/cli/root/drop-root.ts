@@ -49,7 +49,8 @@ export async function dropRoot(command: ParsedCommand, host: Host): Promise<numb
   if (exitCode !== undefined || !untrusted || !distrust) return exitCode;
 
   const user = await chooseUser(config, untrusted);
-  const notice = `running as ${await findUserName(user.uid)}: root does not trust ${distrust.path}, because ${distrust.reason}`;
+  const { path, reason } = distrust;
+  const notice = `running as ${await findUserName(user.uid)}: root does not trust ${path}, because ${reason}`;
   host.err(`${toOneLine(notice)}\n`);
   return await runAsUser(user, config, host, variables);
 }

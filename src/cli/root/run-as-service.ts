@@ -50,7 +50,9 @@ export async function runAsService(
   const [code] = (await once(child, 'close')) as [number | null];
   if (code === null || code < FIRST_SYSTEMD_EXIT_CODE) return code ?? 1;
   throw new SnapshotError('config_invalid', `${SERVICE_UNIT} cannot start (exit code ${code})`, {
-    advice: `a user, path or credential in the unit might not exist, or it cannot run ${host.command[0]}: see "systemctl cat ${SERVICE_UNIT}" and the journal`,
+    advice:
+      `a user, path or credential in the unit might not exist, or it cannot run ${host.command[0]}: ` +
+      `see "systemctl cat ${SERVICE_UNIT}" and the journal`,
   });
 }
 

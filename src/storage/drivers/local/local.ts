@@ -18,7 +18,9 @@ import { createDiskAccessAs } from './disk-client.ts';
 const keys = {
   path: defineKey(
     'path',
-    'Directory for the snapshots. If it is on a separate mount, add `RequiresMountsFor=` to the systemd unit. Otherwise, snapshots go to the root disk while nothing is mounted.',
+    'Directory for the snapshots. ' +
+      'If it is on a separate mount, add `RequiresMountsFor=` to the systemd unit. ' +
+      'Otherwise, snapshots go to the root disk while nothing is mounted.',
     { required: true, example: '/var/backups/vault-snapshotd' },
   ),
 } as const satisfies KeyDefinitions;

@@ -26,8 +26,8 @@ it('lets the key holders type several recovery keys', async () => {
   const { config, directory } = await prepareHostWithoutKeys();
   const command = [...BUNDLE_COMMAND, 'drill', '--config', config, '--keys', '-'];
   const terminal = new Terminal(command, { PATH: '/usr/sbin:/usr/bin:/bin', HOME: directory });
-  for (const [index, key] of [...cluster.keys.slice(0, 2), ''].entries()) {
-    await terminal.until(`key ${index + 1} `);
+  for (const [index, key] of cluster.keys.slice(0, 2).entries()) {
+    await terminal.until(`key ${index + 1} of 2: `);
     terminal.type(`${key}\r`);
   }
   expect(await terminal.ended, terminal.screen).toBe(0);

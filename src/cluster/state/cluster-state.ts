@@ -224,6 +224,8 @@ export const ClusterStateSchema = v.object({
       secret_store: v.optional(FailureSchema),
       listen: v.optional(FailureSchema),
       notify: v.optional(FailureSchema),
+      /** Why the process is about to exit, if nothing will restart it. */
+      exit: v.optional(FailureSchema),
     }),
   ),
   /** Why this standby cannot use the signing key or the public keys of the setting `encrypt`. */

@@ -14,8 +14,14 @@ import {
 import { type Advice, advise, cli } from '../../errors.ts';
 import { isDrillRecord, timeOfFile } from '../../snapshot/name.ts';
 import { findRestores, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
-import { acceptCommand, addOtherCauses, adviseForDamaged, adviseForMissing, whereToWrite } from './advice.ts';
 import { addRetry, withRetrySteps } from './fix.ts';
+import {
+  acceptCommand,
+  addOtherCauses,
+  adviseForDamaged,
+  adviseForMissing,
+  whereToWrite,
+} from './lost-snapshot-advice.ts';
 import { draftProblem, listNames, MAX_LISTED_NAMES, type ProblemDraft, toCause } from './problem.ts';
 import { hasMassDeletion } from './reporter.ts';
 

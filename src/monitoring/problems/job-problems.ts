@@ -19,7 +19,7 @@ const REPORTED_JOBS = [
 
 export function* checkProcess(state: ClusterState): Generator<ProblemDraft> {
   const { process_failures = {}, destinations } = state;
-  const { configuration: configurationFailure, secret_store, notify, listen } = process_failures;
+  const { configuration: configurationFailure, secret_store, notify, listen, exit } = process_failures;
 
   if (configurationFailure) {
     const invalid = toCause(configurationFailure);
@@ -43,6 +43,7 @@ export function* checkProcess(state: ClusterState): Generator<ProblemDraft> {
     yield draftProblem('listen', withRetrySteps(listen, state), {
       prefix: 'cannot serve status and metrics: ',
     });
+  if (exit) yield draftProblem('listen', toCause(exit), { prefix: 'no more snapshots: ', level: 'failing' });
 }
 
 export function* checkJobs(state: ClusterState): Generator<ProblemDraft> {

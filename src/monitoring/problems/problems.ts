@@ -5,7 +5,7 @@
 // - This file runs all checks. `problem.ts` defines what they return.
 // - `snapshot-problems.ts` checks that new snapshots arrive. `destination-problems.ts` checks the stored
 //   snapshots, which can be missing or damaged. `job-problems.ts` and `node-problems.ts` check the rest.
-// - `advice.ts` writes the fixes for missing and damaged snapshots. `fix.ts` adds the steps that many fixes
+// - `lost-snapshot-advice.ts` writes the fixes for missing and damaged snapshots. `fix.ts` adds the steps that many fixes
 //   share, such as a reload, and turns a fix into text.
 // - `topics.ts` says when an alert is sent and resolved, and `reporter.ts` says which node sends it.
 // - `notes.ts` writes the lines of the status that are not problems.

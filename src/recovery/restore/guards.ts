@@ -122,7 +122,8 @@ function checkSafetySnapshot({ skipsSafetySnapshot, hasDestination }: GuardOptio
 
 /**
  * Throws if the operator's token lacks a permission that the restore certainly needs. If the token lacks a
- * permission that is only needed in some cases, this prints a warning instead.
+ * permission that is only needed in some cases, this prints a warning instead. A token that cannot read its own
+ * capabilities is not checked.
  */
 export async function requirePermissions(
   { server, token }: RestoreTarget,
@@ -152,11 +153,18 @@ export async function requirePermissions(
   }
 
   if (await lacks('update', 'auth/token/create')) throw deniedError('update', 'auth/token/create');
-  if (await lacks('update', `${SNAPSHOT_API_PATH}-force`)) {
-    if (await lacks('update', SNAPSHOT_API_PATH)) throw deniedError('update', SNAPSHOT_API_PATH);
+  // Only the keys can show which of the two endpoints the restore needs.
+  const forcePath = `${SNAPSHOT_API_PATH}-force`;
+  const [lacksPlain, lacksForce] = [
+    await lacks('update', SNAPSHOT_API_PATH),
+    await lacks('update', forcePath),
+  ];
+  if (lacksPlain && lacksForce) throw deniedError('update', SNAPSHOT_API_PATH);
+  const warn = (path: string, condition: string) =>
     print(
-      `your token lacks "update" on ${SNAPSHOT_API_PATH}-force: ` +
-        'the restore fails if the cluster was rekeyed since the snapshot',
+      `your token lacks "update" on ${path}: ` +
+        `the restore fails ${condition} the cluster was rekeyed since the snapshot`,
     );
-  }
+  if (lacksPlain) warn(SNAPSHOT_API_PATH, 'unless');
+  if (lacksForce) warn(forcePath, 'if');
 }

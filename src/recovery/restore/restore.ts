@@ -109,7 +109,7 @@ export async function restoreCluster(offline: Recovery, request: RestoreRequest)
   return await withRestoreJob(offline, request, async (jobBeforeKeys) => {
     const { recovery, snapshot, target } = jobBeforeKeys;
 
-    // 2. Make the checks that need no keys.
+    // 2. Make the checks that need no keys, including the token's permissions.
     const guards = checkGuards(snapshot, target, {
       now: recovery.host.clock.now(),
       maxLossMs: options.lose ?? DAY_MS,

@@ -25,7 +25,7 @@ it('saves its state and its alerts, and exits so that it is restarted', async ()
   await removeDirectory(fixture.state);
   await program.line(/event=state_directory_lost/);
   // Nothing restarts this process, so it sends an alert.
-  await program.line(/the daemon exits, .* event=problem /);
+  await program.line(/ error no more snapshots: the daemon exits, .* event=problem /);
   expect((await program.ended).code).toBe(74);
   const files = await listTree(fixture.state);
   expect(files).toEqual(['daemon-alerts.json', expect.stringMatching(/^state-\w+\.json$/)]);

@@ -87,6 +87,9 @@ describe('restore with a single server', () => {
       path "sys/storage/raft/snapshot" { capabilities = ["read", "update"] }`;
     const allowed = await dryRunWith(allowRestore);
     expect(allowed.code, allowed.stderr).toBe(0);
+
+    const onlyForce = await dryRunWith(allowRestore.replace('raft/snapshot', 'raft/snapshot-force'));
+    expect(onlyForce.stderr).toContain('on sys/storage/raft/snapshot: the restore fails unless the cluster');
   });
 
   it('checks the permissions of the token before it takes a safety snapshot', async () => {

@@ -43,8 +43,8 @@ export async function requestReload(context: CommandContext, kind: 'daemon' | 'w
   if (response) return;
   throw new SnapshotError('no_daemon', `no ${kind} is running with this state directory`, {
     advice:
-      `if you have changed "spool_path", restart the ${kind}. If it has another configuration file, ` +
-      'add --config FILE',
+      `if you have changed "spool_path", stop the ${kind}, move its *.json files there, and start it again. ` +
+      'If it has another configuration file, add --config FILE',
   });
 }
 

@@ -11,7 +11,7 @@ import {
 } from '../../cluster/jobs/run-log.ts';
 import { addressOf } from '../../cluster/open.ts';
 import type { ClusterConfiguration } from '../../configuration/load.ts';
-import { ignoreCodes } from '../../errors.ts';
+import { formatMessage, ignoreCodes, partsOf } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { CommandContext } from '../context.ts';
 import { askDaemon } from './ask-daemon.ts';
@@ -38,7 +38,7 @@ export async function delegateOnce(
   const { answer } = response.run;
   if ('code' in answer && (answer.code === 'no_daemon' || answer.code === 'stopped')) return undefined;
 
-  log.info({ event: 'daemon_asked' }, 'asked the daemon on this host; its log has the details');
+  log.info({ event: 'daemon_asked' }, 'the daemon on this host has done this run');
   logOutcome(log, response);
   return response;
 }
@@ -57,6 +57,7 @@ function logOutcome(log: Log, { run: { answer }, node, destinations }: Delegated
     if (protection_error) logUnprotected(itsLog, { err: protection_error });
     if (alias_error) logOutdatedAlias(itsLog, { err: alias_error });
   }
-  for (const [name, error] of Object.entries(answer.errors)) logNotStored(log, name, placeOf(name), error);
+  for (const [name, error] of Object.entries(answer.errors))
+    logNotStored(log, name, placeOf(name), { ...error, message: formatMessage(partsOf(error), name) });
   logRunResult(log, answer);
 }

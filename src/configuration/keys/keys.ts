@@ -131,7 +131,7 @@ export const GENERAL_KEYS = {
   }),
   spool_path: defineKey(
     'path',
-    'Directory for temporary copies of snapshots. Default: the state directory. ' +
+    'The state directory, which also has the temporary copies of snapshots. Default: `/var/lib/vault-snapshotd`. ' +
       'Other users must not have write access to it or its parent, so never use `/tmp`. ' +
       'Root has its own directory next to it.',
   ),

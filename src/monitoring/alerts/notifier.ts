@@ -322,7 +322,7 @@ export function logTarget(log: Log): AlertTarget {
     name: 'log',
     async send({ firing, resolved }) {
       for (const alert of firing) {
-        const { message: _, key: __, level, ...fields } = alert;
+        const { message: _, key: __, shared_fix: ___, level, ...fields } = alert;
         // A mass deletion only has the level `attention`, because the snapshots still work. It is logged as
         // an error anyway, because secrets are missing in Vault.
         const isError = level === 'failing' || alert.topic === 'mass_deletion';

@@ -138,7 +138,7 @@ export async function requirePermissions(
     server.makeError(
       'vault_denied',
       `your token lacks "${capability}" on ${path}`,
-      'use a token with this permission',
+      'use a token with all permissions in docs/prepare-recovery.md#4-give-yourself-permission',
     );
 
   if (await lacks('read', SNAPSHOT_API_PATH)) {

@@ -130,6 +130,7 @@ describe('--once beside a daemon', () => {
     expect(stderr).toContain('event=daemon_asked');
     expect(stderr).toContain(`Successfully created local snapshot to ${fixture.folderOf('good')}/`);
     expect(stderr).toContain(`Failed to generate local snapshot to ${fixture.folderOf('bad')}`);
+    expect(stderr).not.toMatch(/Failed to generate \S+ snapshot to \S+: bad: /);
     expect(code).toBe(alone.code);
     expect(code).not.toBe(0);
   });

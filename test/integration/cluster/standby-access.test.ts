@@ -18,9 +18,9 @@ import {
   startLoop,
 } from '../../support/fixtures/cluster-fixture.ts';
 
-async function createStandby(isWriteOnly = false) {
+async function createStandby(isWriteOnly = false, kind = 'aws') {
   const clock = new FakeClock();
-  const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+  const aws = new MemoryStorage({ name: 'aws', kind, now: () => clock.now() });
   addSnapshot(aws, clock.now());
   const fixture = await createClusterFixture([destinationOf(aws, { isWriteOnly })], {
     clock,
@@ -60,13 +60,14 @@ it.each([
   { name: 'InvalidAccessKeyId', isWriteOnly: false, count: 1 },
   { name: 'InvalidAccessKeyId', isWriteOnly: true, count: 1 },
   { name: 'RequestTimeTooSkewed', isWriteOnly: true, count: 1 },
-  { name: 'AuthorizationFailure', isWriteOnly: true, count: 1 },
+  { name: 'AuthorizationFailure', kind: 'azure', isWriteOnly: true, count: 1 },
 ])('sends $count alerts if the first listing fails with $name, and "write_only" is $isWriteOnly', async ({
   name,
+  kind,
   isWriteOnly,
   count,
 }) => {
-  const { fixture, failRequestsWith } = await createStandby(isWriteOnly);
+  const { fixture, failRequestsWith } = await createStandby(isWriteOnly, kind);
   failRequestsWith(Object.assign(new Error('forbidden'), { name, statusCode: 403 }));
   await runFor(fixture, MINUTE_MS);
   expect(alertsOf(fixture)).toHaveLength(count);

@@ -90,6 +90,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
     tests: ['test/system/monitoring/*.test.ts'],
     covers: [
       'src/monitoring/metrics.ts',
+      'src/monitoring/problems',
       'packaging/monitoring',
       'charts/vault-snapshotd/alerts.yaml',
       'test/support/repository/prometheus.ts',
@@ -316,6 +317,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
   kubernetes: {
     tests: ['test/system/kubernetes/*.test.ts'],
     covers: [
+      'src/base/users/trusted-file.ts',
       'src/cli/recovery/bootstrap-sidecar.ts',
       'src/daemon/kubernetes-volumes.ts',
       'src/recovery/bootstrap/peers.ts',

@@ -13,21 +13,25 @@
 // - `walk-path.ts` follows a path link by link, and `accounts.ts` looks up users and groups.
 
 import type { Stats } from 'node:fs';
-import { constants, open, readFile } from 'node:fs/promises';
+import { access, constants, open, readFile } from 'node:fs/promises';
+import { isFileSystemError } from '../file-system.ts';
 import type { Host } from '../host.ts';
 import { hasPrivateGroup, type User } from './accounts.ts';
 import { findOwnerWithGroup, findWriter, isRootProcess } from './path-owner.ts';
 import { openWithoutLinks, type PathStep, walkPath } from './walk-path.ts';
 
-/** The IDs of the users whose files are trusted. */
-export type TrustedUsers = ReadonlySet<number> | 'everyone';
+/** The users whose files are trusted. */
+export type TrustedUsers = { readonly ids: ReadonlySet<number>; readonly isInPod: boolean } | 'everyone';
 
 /** The daemon sets this for a scheduled drill, which has no privilege and no secret that the daemon lacks. */
 export const STARTED_BY_DAEMON_VARIABLE = 'VAULT_SNAPSHOTD_STARTED_BY_DAEMON';
 
 export function trustedUsersOf({ uid, env }: Pick<Host, 'uid' | 'env'>): TrustedUsers {
   if (uid !== 0 && env[STARTED_BY_DAEMON_VARIABLE]) return 'everyone';
-  return new Set([0, uid, Number(env.SUDO_UID ?? uid)]);
+  return {
+    ids: new Set([0, uid, Number(env.SUDO_UID ?? uid)]),
+    isInPod: Boolean(env.KUBERNETES_SERVICE_HOST),
+  };
 }
 
 /** Thrown instead of returning the content of a file that is not trusted. */
@@ -55,7 +59,7 @@ const MAX_FILE_BYTES = 16_777_216;
 export async function readTrustedFile(path: string, trustedUsers: TrustedUsers): Promise<Buffer> {
   if (trustedUsers === 'everyone') return await readFile(path);
   const requireTrustedOwner = async (ownedPath: string, stats: Stats) => {
-    if (trustedUsers.has(stats.uid)) return;
+    if (trustedUsers.ids.has(stats.uid)) return;
     throw new UntrustedFile(ownedPath, stats, 'owner', await findOwnerWithGroup(stats));
   };
 
@@ -72,8 +76,17 @@ export async function readTrustedFile(path: string, trustedUsers: TrustedUsers):
   requireRegularFile(stats, MAX_FILE_BYTES);
   const writer = await findWriter(realPath, stats);
   const isPrivateGroup = writer?.gid === stats.gid && (await hasPrivateGroup(stats));
-  if (writer && !isPrivateGroup) throw new UntrustedFile(realPath, stats, 'writable', writer);
+  // Kubernetes gives the files of a Secret or a ConfigMap to the pod's `fsGroup` as writable, but mounts them read-only.
+  const isPodVolume = writer && trustedUsers.isInPod && (await isOnReadOnlyMount(realPath));
+  if (writer && !isPrivateGroup && !isPodVolume) throw new UntrustedFile(realPath, stats, 'writable', writer);
   return await file.readFile();
+}
+
+async function isOnReadOnlyMount(path: string): Promise<boolean> {
+  return await access(path, constants.W_OK).then(
+    () => false,
+    (error) => isFileSystemError(error, 'EROFS'),
+  );
 }
 
 /** Whether the caller of this program has opened the file, as in `--config <(sops -d snapshot.json)`. */

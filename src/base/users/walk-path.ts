@@ -77,7 +77,7 @@ async function inRealDirectory<Result>(
   realPath: string,
   use: (path: string) => Promise<Result>,
 ): Promise<Result> {
-  if (realPath === '/' || !existsSync('/proc/self/fd')) return await use(realPath);
+  if (dirname(realPath) === '/' || !existsSync('/proc/self/fd')) return await use(realPath);
   await using directory = await openWithoutLinks(dirname(realPath), ONLY_AS_PATH | fileFlags.O_DIRECTORY);
   return await use(`/proc/self/fd/${directory.fd}/${basename(realPath)}`);
 }

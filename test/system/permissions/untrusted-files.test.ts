@@ -158,6 +158,22 @@ describe('a file', () => {
     expect(await findRefusal(fixture, config, env)).toBeDefined();
   });
 
+  it('is trusted in a read-only volume of a pod, although Kubernetes makes it writable for a group', async () => {
+    const { home, destination, write, runCommand } = await createFixture();
+    const config = await write('volume/root.json', destination);
+    await exec('sh', ['-c', `chgrp disk ${config} && chmod 0660 ${config}`]);
+    const drill = (mode: string, env: NodeJS.ProcessEnv) => {
+      const mount = `mount --bind -o ${mode} ${home}/volume ${home}/volume; exec "$@"`;
+      const command = [...BUNDLE_COMMAND, 'drill', '--config', config];
+      return runCommand(['unshare', '--mount', 'sh', '-ec', mount, 'sh', ...command], env);
+    };
+    const pod = { KUBERNETES_SERVICE_HOST: '127.0.0.1' };
+    expect(await drill('ro', pod)).toContain('(not_found)');
+    expect(await drill('rw', pod)).toContain('not trusted');
+    // Outside of a pod, the group can write to the file through another mount.
+    expect(await drill('ro', {})).toContain('not trusted');
+  });
+
   it('is trusted if root passes it through a pipe', async () => {
     const { destination, write, runCommand } = await createFixture();
     const script = '"$@" list --config <(cat "$0")';

@@ -20,6 +20,7 @@ import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 
 const INTERVAL_MS = 10_000;
 const MAX_ALERT_DELAY_MS = 120_000;
+const MIN_ORDINARY_INTERVALS = 9;
 
 /** A time when no snapshots could be taken. */
 interface Outage {
@@ -96,8 +97,9 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   await waitForSnapshots(minio, 0, 1);
   // The next snapshot can become due before the first run has ended.
   outages.push({ fromMs: begunMs, toMs: Date.now() + INTERVAL_MS });
-  // The disruptions leave few ordinary intervals between them, so most of those are here.
-  await waitForSnapshots(minio, 0, 9);
+  // The disruptions might leave no ordinary interval between them, so enough of those must be here. The intervals of
+  // the first and the last of these snapshots can overlap with an outage.
+  await waitForSnapshots(minio, outages[0]!.toMs, MIN_ORDINARY_INTERVALS + 2);
   const first = await leaderHost();
 
   // The bucket hangs.
@@ -199,7 +201,9 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   const isExpected = ({ bucket: count, directories: counts, isPossible }: (typeof intervals)[number]) =>
     Math.max(count, ...counts) <= 1 && (!isPossible || (count === 1 && counts.includes(1)));
   expect(intervals.filter((interval) => !isExpected(interval))).toEqual([]);
-  expect(intervals.filter(({ isPossible }) => isPossible).length).toBeGreaterThan(8);
+  expect(intervals.filter(({ isPossible }) => isPossible).length).toBeGreaterThanOrEqual(
+    MIN_ORDINARY_INTERVALS,
+  );
 });
 
 /** Returns a line for each alert, such as `node-1: firing: snapshots at aws`. */

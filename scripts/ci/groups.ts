@@ -248,6 +248,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
   drill: {
     tests: [
       'test/e2e/recovery/drill/*.slow.test.ts',
+      'test/system/recovery/aws-kms.test.ts',
       'test/system/recovery/drill.test.ts',
       'test/system/recovery/forbidden-isolation.test.ts',
     ],

@@ -56,7 +56,7 @@ export const SEAWEEDFS: PipServer = { name: 'seaweedfs', path: 'bin/weed' };
 export const RCLONE: PipServer = { name: 'rclone', path: 'bin/rclone' };
 /** A mail server in Python. */
 export const AIOSMTPD: PipServer = { name: 'aiosmtpd', path: 'bin/aiosmtpd' };
-/** moto emulates AWS. The tests use its Secrets Manager, IAM and STS. */
+/** moto emulates AWS. The tests use its Secrets Manager, KMS, IAM and STS. */
 export const MOTO: PipServer = { name: 'moto', path: 'bin/moto_server' };
 /** An FTPS server in Python. */
 export const PYFTPDLIB: PipServer = { name: 'pyftpdlib', path: 'bin/ftpbench' };

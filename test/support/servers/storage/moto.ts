@@ -59,6 +59,21 @@ export class Moto {
     return { AWS_ACCESS_KEY_ID: element('AccessKeyId'), AWS_SECRET_ACCESS_KEY: element('SecretAccessKey') };
   }
 
+  /** Creates a KMS key, and returns its ID. */
+  async createKmsKey(): Promise<string> {
+    const text = await this.#post('/', '{}', {
+      authorization: `AWS4-HMAC-SHA256 Credential=test/20260101/${MOTO_REGION}/kms/aws4_request`,
+      'content-type': 'application/x-amz-json-1.1',
+      'x-amz-target': 'TrentService.CreateKey',
+    });
+    return String(JSON.parse(text).KeyMetadata.KeyId);
+  }
+
+  /** Deletes all keys, secrets and users. This is the only way to lose a key, because moto ignores deletions. */
+  async reset(): Promise<void> {
+    await this.#post('/moto-api/reset', '', {});
+  }
+
   async #callIam(Action: string, parameters: Record<string, string>): Promise<string> {
     const body = new URLSearchParams({ Action, Version: '2010-05-08', ...parameters });
     // moto reads the name of the AWS service from this header.

@@ -94,6 +94,19 @@ export class VaultNode {
     this.threshold = threshold;
   }
 
+  /** Initializes a node with auto-unseal, and waits until it is ready. Its `keys` are the recovery keys. */
+  async initWithKms(shares: number, threshold: number): Promise<void> {
+    const { status, json, text } = await this.request('PUT', 'sys/init', {
+      recovery_shares: shares,
+      recovery_threshold: threshold,
+    });
+    if (status !== 200) throw new Error(`init: ${status} ${text}`);
+    this.rootToken = json.root_token as string;
+    this.keys = json.recovery_keys_base64 as string[];
+    this.threshold = threshold;
+    await this.until(`${this.settings.nodeId} to serve`, () => this.#isServing());
+  }
+
   /** Copies the keys and the root token of another node. */
   adopt(source: VaultNode): void {
     this.rootToken = source.rootToken;

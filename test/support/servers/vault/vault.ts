@@ -1,7 +1,7 @@
 // This folder runs real Vault or OpenBao servers for tests. This file starts and removes a single node, and
 // vault-for-test.ts does so for the current test. vault-node.ts controls the process and sends requests,
-// cluster.ts joins several nodes, vault-data.ts creates roles, tokens and data, and plugin-server.ts adds our
-// restic plugin.
+// cluster.ts joins several nodes, vault-data.ts creates roles, tokens and data, aws-kms.ts starts nodes that
+// AWS KMS unseals, and plugin-server.ts adds our restic plugin.
 
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

@@ -34,7 +34,9 @@ export async function run(context: CommandContext): Promise<Result> {
       throw new SnapshotError('usage', 'drill.server: needs a binary, not a URL');
     const { kit, keys } = await confirmAndMakeKit(recovery, context);
 
-    const report = await drillSnapshot({ ...recovery, unseal: { keys, kits: [kit] } }, context.flags);
+    // This drill only tests the kit, which works however old the snapshot is.
+    const options = { ...context.flags, maxAge: Number.POSITIVE_INFINITY };
+    const report = await drillSnapshot({ ...recovery, unseal: { keys, kits: [kit] } }, options);
     const drillResult = describeDrillReport(report);
     if (report.restored === undefined) return { ...drillResult, summary: ['the kit was not saved'] };
 

@@ -230,6 +230,11 @@ export const GENERAL_KEYS = {
     role_id: defineKey('secret', 'Role ID of an AppRole in the snapshot, to check the restored data.'),
     secret_id: defineKey('secret', 'Secret ID of that AppRole.'),
     paths: defineKey('texts', 'Paths that must be readable, such as `secret/data/team/app`.'),
+    max_age: defineKey(
+      'duration',
+      'A drill fails if the data in the latest snapshot is older, such as `8d`. ' +
+        'Default: when the next snapshot has been overdue for a day, according to `frequency`.',
+    ),
   },
   recovery: {
     shares: defineKey(

@@ -41,7 +41,7 @@ export function runChecks(state: ClusterState, now: Date): readonly ProblemDraft
     ...checkJobs(state),
     ...checkCanaryWrites(state),
     ...checkCleanup(state),
-    ...checkDrill(state),
+    ...checkDrill(state, now),
     ...checkNode(state),
   ];
   const problems = new Map<string, ProblemDraft>();

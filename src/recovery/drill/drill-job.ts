@@ -72,7 +72,9 @@ function findWorstError(output: string): SnapshotError | undefined {
     return new SnapshotError('failed', 'the drill returned no result', {
       advice: advise`run ${cli('drill')}`,
     });
+  const errors: SnapshotError[] = [];
   for (const { code, message, fix, stack } of result.problems)
-    if (code) return new SnapshotError(code, message, { advice: fix, trace: stack });
-  return undefined;
+    if (code) errors.push(new SnapshotError(code, message, { advice: fix, trace: stack }));
+  // The alert about stale data ends with the next snapshot, so it must not hide another error.
+  return errors.find(({ code }) => code !== 'stale') ?? errors[0];
 }

@@ -23,6 +23,7 @@ import { writeHostLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
 import type { Snapshot } from '../select/choose.ts';
+import type { AgeLimit } from './stale-data.ts';
 
 /** What an isolated server has shown about a snapshot. These fields appear in the output of `drill`. */
 export interface DrillFindings {
@@ -44,6 +45,7 @@ export interface DrillResult {
    */
   readonly findings: DrillFindings | undefined;
   readonly error: SnapshotError | undefined;
+  readonly ageLimit: AgeLimit | undefined;
   readonly seconds: DrillRecord['seconds'];
   /**
    * Whether the drill used the latest snapshot and the usual binary. Only such a drill changes what `status`
@@ -114,7 +116,7 @@ function makeRecord(
   previous: StoredDrill | undefined,
   { hostname, clock }: Host,
 ): DrillRecord {
-  const { snapshot, attemptedName, findings, error, seconds, isRegular } = result;
+  const { snapshot, attemptedName, findings, error, seconds } = result;
   const checks: string[] = [];
   if (findings?.mounts) checks.push(`${findings.mounts} secrets engines and auth methods`);
   if (findings?.canary) checks.push(`canary from ${findings.canary}`);
@@ -134,9 +136,16 @@ function makeRecord(
 
   const previousStatus = previous?.record.latest ?? null;
   const snapshotName = snapshot?.name ?? attemptedName;
-  const changesStatus = isRegular && (!error || SNAPSHOT_ERROR_CODES.includes(error.code));
-  if (snapshotName === undefined || !changesStatus) return { ...record, latest: previousStatus };
+  if (snapshotName === undefined || !changesStatus(result)) return { ...record, latest: previousStatus };
   return { ...record, latest: updateStatus(previousStatus, snapshotName, result, record) };
+}
+
+function changesStatus({ isRegular, error, ageLimit }: DrillResult): boolean {
+  if (!isRegular) return false;
+  // The daemons already report a snapshot that is overdue, and they know the real schedule. This host might
+  // only have the default `frequency`.
+  if (error?.code === 'stale') return ageLimit?.source !== 'frequency';
+  return !error || SNAPSHOT_ERROR_CODES.includes(error.code);
 }
 
 function isNodeOfCluster(hostname: string, snapshot: Snapshot | undefined): boolean {
@@ -157,19 +166,22 @@ const NEVER_SUCCEEDED = { succeeded_at: null, success_seconds: null, success_byt
 function updateStatus(
   previous: LastDrill | null,
   snapshotName: string,
-  { snapshot, error }: DrillResult,
-  { at, by, bytes, result, seconds }: Omit<DrillRecord, 'latest'>,
+  { snapshot, findings, error }: DrillResult,
+  { at, by, bytes, seconds }: Omit<DrillRecord, 'latest'>,
 ): LastDrill {
   const thisDrill = makeTestResult(snapshotName, { at: new Date(at), by, error });
   const status = { ...NEVER_SUCCEEDED, ...previous, ...thisDrill };
-  if (error) return status;
+  // Stale data is no success, but it was restored, so the drill still says something about keys and kits.
+  if (error && error.code !== 'stale') return status;
 
   if (snapshot?.kit) {
     const { seal_fingerprint = null, kms_fingerprint = null } = snapshot.manifest ?? {};
     status.kit = { made_at: snapshot.kit.made_at, seal_fingerprint, kms_fingerprint };
   }
-  if (result === 'restored and read')
-    return { ...status, succeeded_at: at, success_seconds: seconds.total, success_bytes: bytes };
+  if (findings?.result === 'restored and read')
+    return error
+      ? status
+      : { ...status, succeeded_at: at, success_seconds: seconds.total, success_bytes: bytes };
   // This drill had no keys, so it has not opened the snapshot. If the previous drill found an error inside an
   // opened snapshot, keep that error: this drill cannot tell whether it is fixed.
   if (previous?.error && needsUnsealKeys(previous.error)) return { ...status, error: previous.error };

@@ -6,10 +6,12 @@
 // - drill.ts (this file) runs the steps of a drill, and collects its problems.
 // - inspect-server.ts decides what to read from the restored server, and contents.ts implements each check.
 // - sealed-namespaces.ts has the warnings about namespaces that a drill cannot read.
+// - stale-data.ts decides whether the restored data is too old.
 // - drill-result.ts stores the record.
 // - drill-job.ts lets the daemon run drills on a schedule.
 
 import { type Note, toDestinationNote, toNote } from '../../base/note.ts';
+import type { Destination } from '../../cluster/cluster.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
@@ -19,6 +21,7 @@ import { type ChoiceRules, type Snapshot, withSnapshot } from '../select/choose.
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';
+import { type AgeLimit, findStaleData } from './stale-data.ts';
 
 export interface DrillOptions extends SnapshotSelector {
   /**
@@ -27,6 +30,8 @@ export interface DrillOptions extends SnapshotSelector {
    */
   readonly all?: boolean;
   readonly rehearse?: string;
+  /** The flag `--max-age`, in milliseconds. It overrides `drill.max_age`. */
+  readonly maxAge?: number;
 }
 
 export interface DrillReport {
@@ -47,6 +52,8 @@ class DrillProgress {
   /** The name of the first snapshot with a copy that could not be used. */
   attemptedName: string | undefined;
   findings: DrillFindings | undefined;
+  /** The limit that the age of the data was compared with, if it was. */
+  ageLimit: AgeLimit | undefined;
   /** The durations of the download and of the restore. Each is null until its step is complete. */
   downloadSeconds: number | null = null;
   restoreSeconds: number | null = null;
@@ -106,18 +113,40 @@ async function checkBeforeKeys(
 const NOT_IN_SNAPSHOT_REMINDER =
   "back these up separately: the server's configuration, its plugins, and any keys in an HSM";
 
-export async function drillSnapshot(recovery: Recovery, selector: SnapshotSelector): Promise<DrillReport> {
+export async function drillSnapshot(recovery: Recovery, options: DrillOptions): Promise<DrillReport> {
   const progress = new DrillProgress();
+  // The age is measured now, so that the duration of the drill does not make the data stale.
+  const startedAt = recovery.host.clock.now();
   try {
-    progress.findings = await withSnapshot(recovery, makeChoiceRules(selector, progress), async (snapshot) =>
+    progress.findings = await withSnapshot(recovery, makeChoiceRules(options, progress), async (snapshot) =>
       restoreAndInspect(recovery, await unlockSnapshot(recovery, snapshot), progress),
     );
   } catch (error) {
     progress.problems.push(describeFailure(error, recovery, progress.snapshot));
   }
   if (progress.snapshot) progress.problems.push(...describeChoice(progress.snapshot));
+  checkAge(recovery, options, progress, startedAt);
   if (progress.restoreSeconds !== null) recovery.print(NOT_IN_SNAPSHOT_REMINDER);
-  return await recordDrill(recovery, selector, progress);
+  return await recordDrill(recovery, options, progress);
+}
+
+/**
+ * Adds a problem if the latest snapshot is too old. The restored canary is the best evidence of its age,
+ * because it is encrypted. A snapshot that the operator has selected can have any age.
+ */
+function checkAge(recovery: Recovery, options: DrillOptions, progress: DrillProgress, now: Date): void {
+  const { snapshot, findings } = progress;
+  if (options.snapshot || options.before || !snapshot?.destination || !findings) return;
+  const writtenAt = new Date(findings.canary ?? snapshot.manifest?.taken_at ?? snapshot.takenAt);
+  progress.ageLimit = chooseAgeLimit(recovery, options, snapshot.destination);
+  const error = findStaleData(writtenAt, progress.ageLimit, now);
+  if (error) progress.problems.push(toNote(snapshot.name, error));
+}
+
+function chooseAgeLimit({ loaded }: Recovery, { maxAge }: DrillOptions, { rule }: Destination): AgeLimit {
+  if (maxAge !== undefined) return { source: '--max-age', maxAgeMs: maxAge };
+  const { max_age: maxAgeMs } = loaded.values.drill;
+  return maxAgeMs === undefined ? { source: 'frequency', rule } : { source: 'drill.max_age', maxAgeMs };
 }
 
 function makeChoiceRules(selector: SnapshotSelector, progress: DrillProgress): ChoiceRules {
@@ -189,7 +218,7 @@ async function recordDrill(
   selector: SnapshotSelector,
   progress: DrillProgress,
 ): Promise<DrillReport> {
-  const { snapshot, attemptedName, findings, problems, damagedCopies } = progress;
+  const { snapshot, attemptedName, findings, ageLimit, problems, damagedCopies } = progress;
   const seconds = {
     total: secondsSince(progress.startedMs),
     download: progress.downloadSeconds,
@@ -207,7 +236,7 @@ async function recordDrill(
   const isOperatorMistake = !isRegular && !snapshot && problems.some(({ code }) => code === 'not_found');
   if (!isOperatorMistake) {
     const error = findWorstError(progress);
-    const result = { snapshot, attemptedName, findings, error, seconds, isRegular };
+    const result = { snapshot, attemptedName, findings, error, ageLimit, seconds, isRegular };
     const storeError = await storeDrillResult(result, recovery);
     // If the drill has already reported an unreachable destination, it is not reported a second time.
     if (storeError && !problems.some(({ code }) => code === storeError.code))
@@ -222,7 +251,9 @@ function findWorstError({ snapshot, damagedCopies, problems }: DrillProgress): S
   // If no copy could be read, record a damaged copy as the cause. The first error in `problems` might only be
   // an outage of another destination, which would hide the damage.
   const damage = snapshot ? undefined : damagedCopies[0];
-  const worst = damage ?? problems.find(({ code }) => code);
+  const errors = problems.filter(({ code }) => code);
+  // The alert about stale data ends with the next snapshot, so it must not hide another error.
+  const worst = damage ?? errors.find(({ code }) => code !== 'stale') ?? errors[0];
   return worst?.code && new SnapshotError(worst.code, worst.message);
 }
 

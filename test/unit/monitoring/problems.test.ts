@@ -818,6 +818,38 @@ describe('the fix for an upload that was refused', () => {
   });
 });
 
+describe.each(['on another host', 'of this daemon'])('stale data in a drill %s', (where) => {
+  const tested = exampleSnapshot(3 * HOUR_MS);
+  const error = { code: 'stale', message: 'the data is stale' } as const;
+  const problemsWith = (changes: Partial<DestinationState>) => {
+    const isOwn = where === 'of this daemon';
+    const last_drill = { ...SUCCESSFUL_DRILL, name: tested.name, at: ago(HOUR_MS), error };
+    const times = { started_at: ago(HOUR_MS), ended_at: ago(HOUR_MS) };
+    const jobs = isOwn ? { drill: exampleJob({ ...times, failure: failure('stale', error.message) }) } : {};
+    const destinations = [exampleDestination('s3', { snapshots: [tested], last_drill, ...changes })];
+    return findProblems(exampleState({ destinations, jobs }), NOW);
+  };
+
+  it('is a problem if the snapshots are on schedule', () => {
+    expect(problemsWith({})).toMatchObject([
+      {
+        topic: 'drill',
+        message: 'restore drill failed: the data is stale',
+        fix: expect.stringMatching(/^run "vault-snapshotd snapshot .*"drill.max_age"/),
+      },
+    ]);
+  });
+
+  it('is not reported beside the overdue snapshot', () => {
+    const { due_at, overdue_at } = OVERDUE;
+    expect(problemsWith({ due_at, overdue_at })).toMatchObject([{ topic: 'snapshots' }]);
+  });
+
+  it('is resolved by the next snapshot', () => {
+    expect(problemsWith({ snapshots: [exampleSnapshot(MINUTE_MS), tested] })).toEqual([]);
+  });
+});
+
 it('keeps the text of a forged drill record out of the fix', () => {
   const last_drill = {
     ...SUCCESSFUL_DRILL,

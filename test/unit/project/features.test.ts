@@ -68,7 +68,8 @@ const REQUIRED = {
   Recovery: [
     'Restore',
     'Scheduled restore drills',
-    'A drill checks that the timestamp in Vault belongs to the snapshot, but not its age',
+    'A drill fails if a timestamp in Vault is too old',
+    'A drill checks that the timestamp in Vault belongs to the snapshot',
     '`verify --max-age` fails if the latest snapshot is too old',
     'A drill generates a root token from the keys',
     'Records for auditors',

@@ -2,24 +2,15 @@
 // tests provide the server instead, as the Helm chart does. test/system/recovery/drill.test.ts tests the
 // isolation.
 
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { fieldOf } from '../../../../src/base/fields.ts';
 import { createRecoveryFixture, mountSecret } from '../../../support/fixtures/recovery-fixture.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-
-/** This is a multicast address, to which the kernel rejects TCP connections without sending anything. */
-const UNREACHABLE_ADDRESS = '224.0.0.1:5432';
-
-/**
- * The drill generates a root token from the unseal key. OpenBao needs the first setting, and Vault 2 the
- * second.
- */
-const ALLOW_GENERATE_ROOT = {
-  listener: 'disable_unauthed_generate_root_endpoints = false',
-  extraConfig: 'enable_unauthenticated_access = ["generate-root"]',
-};
+import { ALLOW_GENERATE_ROOT, UNREACHABLE_ADDRESS } from './external-server.ts';
 
 it('restores the latest snapshot to an empty server, reads a secret there, and records the drill', async () => {
   const [vault, emptyServer] = await Promise.all([vaultForTest(), emptyVaultForTest(ALLOW_GENERATE_ROOT)]);
@@ -43,10 +34,10 @@ it('restores the latest snapshot to an empty server, reads a secret there, and r
   });
 });
 
-it('fails if the restored canary is older than the one that was written before the snapshot', async () => {
+/** Takes a snapshot in which the canary is from November 2023, as if Vault had lost the daemon's write. */
+async function takeWithOldCanary() {
   const [vault, emptyServer] = await Promise.all([vaultForTest(), emptyVaultForTest(ALLOW_GENERATE_ROOT)]);
   await mountSecret(vault);
-  // Vault gets an old timestamp right before it takes the snapshot, as if it had lost the daemon's write.
   const proxy = await proxyForTest(vault.address, async (exchange) => {
     if (exchange.path === '/v1/sys/storage/raft/snapshot') {
       const { data } = (await vault.request('GET', 'app/canary', undefined, vault.rootToken)).json;
@@ -60,7 +51,26 @@ it('fails if the restored canary is older than the one that was written before t
     { drill, canary: 'app/canary' },
     { addr: proxy.address },
   );
-  await fixture.take();
+  return { fixture, name: await fixture.take() };
+}
+
+it('fails if the restored canary is too old, whatever the manifest says, and records that', async () => {
+  const { fixture, name } = await takeWithOldCanary();
+  // The manifest now expects that canary, but still says that the snapshot is new.
+  const path = join(fixture.destination, 'manifests', `${name}.json`);
+  await writeFile(path, (await readFile(path, 'utf8')).replace(/"value": "\d+"/, '"value": "1700000000"'));
+
+  const output = await fixture.call(['drill', '--json', '--config', fixture.config]);
+
+  const message =
+    'the data is stale: it is from 2023-11-14 22:13:20Z, but "frequency" expects a snapshot at 2023-11-14 23:13:20Z';
+  expect(output, JSON.stringify(output)).toMatchObject({ code: 4, problems: [{ code: 'stale', message }] });
+  const report = await fixture.call(['report', '--json', '--config', fixture.config]);
+  expect(report.rows).toMatchObject([{ name, result: `failed: ${message}` }]);
+});
+
+it('fails if the restored canary is older than the one that was written before the snapshot', async () => {
+  const { fixture } = await takeWithOldCanary();
 
   const output = await fixture.call(['drill', '--json', '--config', fixture.config]);
 

@@ -39,12 +39,18 @@ export interface CrateServer extends Program {
   readonly version: string;
 }
 
+/** A program from a Go module. Go verifies the source against its checksum database, and builds it. */
+export interface GoProgram extends Program {
+  /** The path of the main package, with its version. */
+  readonly goPackage: string;
+}
+
 /** A browser that comes in an npm package, together with the libraries that it needs. */
 export interface NpmBrowser extends Program {
   readonly npmPackage: string;
 }
 
-export type ServerSource = PipServer | CondaServer | DebianServer | CrateServer | NpmBrowser;
+export type ServerSource = PipServer | CondaServer | DebianServer | CrateServer | GoProgram | NpmBrowser;
 
 const FAKE_GCS_PROGRAM = `fake-gcs-server-${process.platform}-${process.arch === 'x64' ? 'amd64' : process.arch}`;
 
@@ -119,6 +125,13 @@ export const ACTIONLINT: CondaServer = {
 };
 /** Helm renders and installs the chart. */
 export const HELM: CondaServer = { name: 'helm', condaPackages: ['kubernetes-helm=4.2.0=h519d9b9_0'] };
+/** helmfile renders its example. */
+export const HELMFILE: CondaServer = { name: 'helmfile', condaPackages: ['helmfile=1.5.2=hfc2019e_0'] };
+/** consul-template reads restic passwords from our plugin. */
+export const CONSUL_TEMPLATE: GoProgram = {
+  name: 'consul-template',
+  goPackage: 'github.com/hashicorp/consul-template@v0.41.1',
+};
 /** cosign signs releases. */
 export const COSIGN: CondaServer = { name: 'cosign', condaPackages: ['cosign=3.0.4=ha1ccbab_0'] };
 /** The version of Vault or OpenBao that the tests use. `VAULT_SNAPSHOTD_TEST_SERVER` selects it. */
@@ -147,6 +160,8 @@ export const DEBIAN_SERVERS: readonly ServerSource[] = [
   MINIO,
   GARAGE,
   KUBERNETES,
+  CONSUL_TEMPLATE,
+  HELMFILE,
 ];
 /** The servers for `npm run test:full`. */
 export const ALL_SERVERS: readonly ServerSource[] = [
@@ -168,6 +183,8 @@ export const ALL_SERVERS: readonly ServerSource[] = [
   RUSTIC,
   ACTIONLINT,
   COSIGN,
+  CONSUL_TEMPLATE,
+  HELMFILE,
   KUBERNETES,
 ];
 
@@ -196,6 +213,10 @@ export function isDebian(source: ServerSource): source is DebianServer {
 
 export function isCrate(source: ServerSource): source is CrateServer {
   return 'crate' in source;
+}
+
+export function isGo(source: ServerSource): source is GoProgram {
+  return 'goPackage' in source;
 }
 
 export function isBrowser(source: ServerSource): source is NpmBrowser {

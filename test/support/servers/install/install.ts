@@ -9,6 +9,7 @@ import {
   isConda,
   isCrate,
   isDebian,
+  isGo,
   requirementsOf,
   type ServerSource,
 } from './binaries.ts';
@@ -57,6 +58,9 @@ export async function installServer(
       const pinned = ['--version', source.version, '--locked', '--no-default-features'];
       const settings = QUICK_BUILD.flatMap((setting) => ['--config', `profile.release.${setting}`]);
       await run('cargo', ['install', source.crate, ...pinned, ...settings, '--root', partial], signal);
+    } else if (isGo(source)) {
+      log(`building ${source.name} with Go`);
+      await run('go', ['install', source.goPackage], signal, { GOBIN: join(partial, 'bin') });
     } else if (isBrowser(source)) {
       log(`unpacking ${source.name}`);
       // The package unpacks to the temporary directory, and only includes its libraries if it detects AWS.
@@ -81,6 +85,7 @@ export async function installServer(
 function installerOf(source: ServerSource): string {
   if (isConda(source)) return 'micromamba';
   if (isDebian(source)) return 'Debian 12';
+  if (isGo(source)) return 'Go';
   return isCrate(source) ? 'Rust 1.91 or later' : 'Python 3 with pip';
 }
 

@@ -1,11 +1,13 @@
-# A private bucket that keeps each object for 14 days, even if somebody with the key of the daemon deletes it.
-# Change the name and the region. Keep the lock shorter than "retain". Needs Crossplane 2 and provider-aws-s3 2.
+# A private bucket that keeps each object for 14 days, even if an attacker with the daemon's role deletes it.
+# Change the name and the region. "retain" in values.yaml must keep snapshots at least as long as they are locked.
 apiVersion: s3.aws.m.upbound.io/v1beta1
 kind: Bucket
 metadata:
   name: acme-vault-snapshots
   namespace: vault
 spec:
+  # Without "Delete", the bucket stays if this resource is removed.
+  managementPolicies: [Observe, Create, Update, LateInitialize]
   forProvider:
     region: eu-central-1
     objectLockEnabled: true
@@ -43,17 +45,34 @@ spec:
   forProvider:
     region: eu-central-1
     bucketRef: { name: acme-vault-snapshots }
+    # No rule expires current objects, because it would delete the last snapshot if backups stop. If you add one, set
+    # "expires_after" in values.yaml and drill-values.yaml to the same age.
     rule:
       - id: unfinished
         status: Enabled
         filter: [{ prefix: '' }]
         abortIncompleteMultipartUpload: [{ daysAfterInitiation: 7 }]
-      # A delete only hides an object in a bucket with versions.
+      # In a versioned bucket, deleting a snapshot only hides it. This rule frees the space.
       - id: deleted
         status: Enabled
         filter: [{ prefix: '' }]
         noncurrentVersionExpiration: [{ noncurrentDays: 14 }]
         expiration: [{ expiredObjectDeleteMarker: true }]
+---
+apiVersion: s3.aws.m.upbound.io/v1beta1
+kind: BucketServerSideEncryptionConfiguration
+metadata:
+  name: acme-vault-snapshots
+  namespace: vault
+spec:
+  forProvider:
+    region: eu-central-1
+    bucketRef: { name: acme-vault-snapshots }
+    rule:
+      - applyServerSideEncryptionByDefault:
+          sseAlgorithm: aws:kms
+          kmsMasterKeyIdRef: { name: vault-snapshots }
+        bucketKeyEnabled: true
 ---
 apiVersion: s3.aws.m.upbound.io/v1beta1
 kind: BucketPublicAccessBlock

@@ -202,6 +202,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
     covers: [
       'src/storage/drivers/restic',
       'plugins',
+      'docs/restic-keys.md',
       ...STORAGE_CONTRACT,
       'test/integration/storage/restic/restic.ts',
       'test/support/servers/storage/restic.ts',
@@ -335,6 +336,22 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
       'test/support/servers/hosts/network-policies.ts',
       'test/system/kubernetes',
       'test/system/packaging/image.ts',
+    ],
+  },
+  examples: {
+    tests: [
+      'test/integration/packaging/crossplane.slow.test.ts',
+      'test/integration/packaging/helmfile.slow.test.ts',
+    ],
+    covers: [
+      'examples/crossplane',
+      'examples/helmfile',
+      'charts',
+      'src/configuration/keys',
+      'src/recovery/drill',
+      'src/storage/drivers/s3',
+      'test/integration/packaging/crossplane.ts',
+      'test/integration/packaging/examples.ts',
     ],
   },
   ci: {

@@ -2,45 +2,22 @@
 // the configuration that a real `helm` renders from them, and their cloud permissions.
 
 import { execFile } from 'node:child_process';
-import { readdirSync, readFileSync } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
-import { dirname, join, normalize } from 'node:path';
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { beforeAll, describe, expect, it } from 'vitest';
-import { parseAllDocuments } from 'yaml';
+import { describe, expect, it } from 'vitest';
 import { writeAndLoad } from '../../support/configuration/load-files.ts';
 import { runCommand } from '../../support/fixtures/cli-fixture.ts';
-import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { documentedValues } from '../../support/repository/kubernetes-guide.ts';
-import { ROOT, readRepositoryFile } from '../../support/repository/root.ts';
-import { helmBinary } from '../../support/servers/hosts/helm.ts';
+import { readRepositoryFile } from '../../support/repository/root.ts';
+import { EXAMPLES, loadRenderedConfiguration, parseExample, readExample, renderRelease } from './examples.ts';
 
-const FOLDER = join(ROOT, 'examples');
 const INDEX = 'README.md';
-const CHART = join(ROOT, 'charts/vault-snapshotd');
 
-const FILES = readdirSync(FOLDER, { recursive: true, withFileTypes: true })
+const FILES = readdirSync(EXAMPLES, { recursive: true, withFileTypes: true })
   .filter((entry) => entry.isFile() && entry.name !== INDEX)
-  .map((entry) => join(entry.parentPath, entry.name).slice(FOLDER.length + 1))
+  .map((entry) => join(entry.parentPath, entry.name).slice(EXAMPLES.length + 1))
   .sort();
-
-function readExample(path: string): string {
-  return readFileSync(join(FOLDER, path), 'utf8');
-}
-
-/** Parses all documents in a YAML file of the examples. It throws if there is a syntax error. */
-function parseExample<Content>(path: string): readonly Content[] {
-  return parseAllDocuments(readExample(path)).map((document) => {
-    if (document.errors[0] !== undefined) throw document.errors[0];
-    return document.toJS() as Content;
-  });
-}
-
-interface Release {
-  readonly name: string;
-  readonly chart: string;
-  readonly values: readonly object[];
-}
 
 type DestinationSettings = Readonly<Record<string, string>>;
 
@@ -60,10 +37,6 @@ interface CloudFormationRole {
 }
 
 const GUIDE = 'docs/kubernetes.md';
-const HELMFILE = 'helmfile/helmfile.yaml';
-const RELEASES = parseExample<{ readonly releases: readonly Release[] }>(HELMFILE).flatMap(
-  ({ releases }) => releases,
-);
 
 interface ExternalSecret {
   readonly spec: {
@@ -78,14 +51,13 @@ interface ValuesWithSecret {
   readonly extraVolumeMounts: readonly [{ readonly mountPath: string }];
 }
 
-/** These are all documented ways to install the chart, each with the contents of its values files. */
+/** These are all documented values for the chart, except those that helmfile.slow.test.ts renders. */
 const INSTALLATIONS = [
-  ...FILES.filter((path) => path.endsWith('/values.yaml')).map((path) => ({
+  ...FILES.filter((path) => path.endsWith('values.yaml')).map((path) => ({
     what: path,
-    values: parseExample<object>(path),
+    values: parseExample<object>(path)[0],
   })),
-  ...[...documentedValues()].map(([name, values]) => ({ what: `${name} in ${GUIDE}`, values: [values] })),
-  ...RELEASES.map(({ name, values }) => ({ what: `${name} in ${HELMFILE}`, values })),
+  ...[...documentedValues()].map(([name, values]) => ({ what: `${name} in ${GUIDE}`, values })),
 ];
 
 /**
@@ -100,9 +72,9 @@ const COMMANDS = FILES.flatMap((path) =>
 describe('the examples', () => {
   it.each(FILES)('start with a short comment and have no syntax errors: %s', async (path) => {
     expect(/^(#.*\n)+/.exec(readExample(path))?.[0].trimEnd().split('\n').length).toBeLessThanOrEqual(3);
-    if (path.endsWith('.sh')) await promisify(execFile)('sh', ['-n', join(FOLDER, path)]);
-    // The `.tf` files are validated in opentofu.nightly.test.ts.
-    else if (!path.endsWith('.tf')) expect(parseExample(path)).not.toContain(null);
+    if (path.endsWith('.sh')) await promisify(execFile)('sh', ['-n', join(EXAMPLES, path)]);
+    // opentofu.nightly.test.ts validates the `.tf` file, and helmfile.slow.test.ts the template.
+    else if (!/\.(tf|gotmpl)$/.test(path)) expect(parseExample(path)).not.toContain(null);
   });
 
   it('are all linked from README.md, which has no broken links', () => {
@@ -136,28 +108,8 @@ describe('the examples', () => {
 });
 
 describe('the Helm examples', () => {
-  let helm: string;
-
-  beforeAll(async () => {
-    helm = await helmBinary();
-  });
-
   it.each(INSTALLATIONS)('generate a valid configuration: $what', async ({ values }) => {
-    const directory = await scratchDirectory();
-    const files = values.map((_, index) => join(directory, `${index}.json`));
-    await Promise.all(files.map((file, index) => writeFile(file, JSON.stringify(values[index]))));
-    const { stdout } = await promisify(execFile)(helm, [
-      'template',
-      'vault-snapshotd',
-      CHART,
-      ...files.flatMap((file) => ['--values', file]),
-    ]);
-    const manifests = parseAllDocuments(stdout).map(
-      (document) =>
-        document.toJS() as { readonly kind: string; readonly stringData?: Record<string, string> },
-    );
-    const text = manifests.find(({ kind }) => kind === 'Secret')?.stringData?.['snapshot.json'] ?? '';
-    const loaded = await writeAndLoad(text, { env: { PING_ADDRESS: 'https://ping.test/1' } });
+    const loaded = await loadRenderedConfiguration(await renderRelease('vault-snapshotd', values));
     expect(loaded).toMatchObject({ ignored: [], destinations: [{}] });
   });
 
@@ -171,10 +123,13 @@ describe('the Helm examples', () => {
       expect(values.config.aws_storage[secretKey]).toEqual({ file: `${mountPath}/${secretKey}` });
   });
 
-  it("use this repository's chart in the helmfile", () => {
-    expect(new Set(RELEASES.map(({ chart }) => normalize(join(FOLDER, dirname(HELMFILE), chart))))).toEqual(
-      new Set([CHART]),
-    );
+  it('give a drill as much memory as the guide', () => {
+    const rules = [
+      readRepositoryFile(GUIDE),
+      readExample('helmfile/prod.yaml'),
+      readExample('crossplane/drill-values.yaml'),
+    ].map((text) => /(\w+) times the size of the snapshot/.exec(text)?.[1]);
+    expect(rules).toEqual(['five', 'five', 'five']);
   });
 });
 
@@ -192,17 +147,17 @@ describe('the permissions in the examples', () => {
   ])('in $role are for the bucket and service account in $values', ({ values, role }) => {
     const { config, serviceAccount } = (documentedValues().get(values) ?? parseExample(values)[0]) as Values;
     const { aws_storage: s3, google_storage: gcs, azure_storage: azure } = config;
-    const bucketNames: (string | undefined)[] = [];
-    if (s3) bucketNames.push(`${s3.s3_bucket}/${s3.s3_key_prefix}/*`);
-    if (gcs) bucketNames.push(gcs.bucket);
-    if (azure) bucketNames.push(azure.account_name, azure.container_name);
+    const bucketNames: string[] = [];
+    // A missing name becomes "undefined", which no role contains.
+    if (s3) bucketNames.push(`:::${s3.s3_bucket}/${s3.s3_key_prefix}/*`);
+    if (gcs) bucketNames.push(`\nbucket=${gcs.bucket}\n`);
+    if (azure) bucketNames.push(`\naccount=${azure.account_name}\n`, `\ncontainer=${azure.container_name}\n`);
     expect(bucketNames).not.toEqual([]);
+    for (const name of bucketNames) expect(readExample(role)).toContain(name);
+    const [, trustedAccount] =
+      /(?:serviceaccount:vault:|ServiceAccount: |ns\/vault\/sa\/)([\w-]+)/.exec(readExample(role)) ?? [];
     // Releases with other names reuse the daemon's service account.
-    const accountName = serviceAccount?.name ?? 'vault-snapshotd';
-    for (const name of [...bucketNames, accountName]) {
-      expect(name).toBeTruthy();
-      expect(readExample(role)).toContain(name);
-    }
+    expect(trustedAccount).toBe(serviceAccount?.name ?? 'vault-snapshotd');
   });
 
   it.each([

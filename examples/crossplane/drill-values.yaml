@@ -1,0 +1,29 @@
+# Values for the release "vault-snapshotd-drill", which tests a restore every week with the role of drill-role.yaml.
+# Change the images, the account, the seal, the database and the subnet.
+mode: drill
+image: { repository: registry.example.com/vault-snapshotd }
+serviceAccount:
+  annotations: { eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/vault-snapshotd-drill }
+drill:
+  serverImage: hashicorp/vault:1.21
+  # Copy this from your servers. Without auto-unseal, remove it.
+  seal: |
+    seal "awskms" {
+      region     = "eu-central-1"
+      kms_key_id = "1234abcd-12ab-34cd-56ef-1234567890ab"
+    }
+config:
+  aws_storage:
+    s3_bucket: acme-vault-snapshots
+    s3_region: eu-central-1
+    s3_key_prefix: vault/prod
+  drill:
+    # The drill must not reach this database. That proves that the network policy is enforced.
+    probe: ['db.example.com:5432']
+networkPolicy:
+  egress:
+    # Only allow the VPC endpoints of S3, STS and KMS. Otherwise, the restored server could revoke real leases.
+    - to: [{ ipBlock: { cidr: 10.0.40.0/24 } }]
+      ports: [{ port: 443 }]
+# A drill needs five times the size of the snapshot.
+resources: { limits: { memory: 5Gi } }

@@ -20,6 +20,8 @@ config:
   drill:
     # The drill must not reach this database. That proves that the network policy is enforced.
     probe: ['db.example.com:5432']
+    # The drill fails if the data is older. Lower it if you take more than one snapshot a week.
+    max_age: 8d
 networkPolicy:
   egress:
     # Only allow the VPC endpoints of S3, STS and KMS. Otherwise, the restored server could revoke real leases.

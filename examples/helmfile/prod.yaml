@@ -13,6 +13,8 @@ drill:
   serverImage: hashicorp/vault:1.21
   # The drill must not reach this database. That proves that the network policy is enforced.
   probe: ['db.example.com:5432']
+  # The drill fails if the data is older. Lower it if you take more than one snapshot a week.
+  max_age: 8d
   # Only allow the VPC endpoints of S3 and STS. Otherwise, the restored server could revoke real leases.
   endpointSubnet: 10.0.40.0/24
   # A drill needs five times the size of the snapshot.

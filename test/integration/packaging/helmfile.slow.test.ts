@@ -9,12 +9,19 @@ import { helmBinary } from '../../support/servers/hosts/helm.ts';
 import { HELMFILE, serverBinary } from '../../support/servers/install/binaries.ts';
 import { EXAMPLES, loadRenderedConfiguration, parseDocuments, type RenderedObject } from './examples.ts';
 
+const DAY_MS = 86_400_000;
 const DEV = { cluster: 'dev', bucket: 'acme-dev-vault-snapshots', account: '444455556666' };
 const PROD = { cluster: 'prod', bucket: 'acme-vault-snapshots', account: '111122223333' };
 const RELEASES = [
   { ...DEV, name: 'vault-snapshotd', kubeContext: 'development', workload: 'Deployment' },
   { ...PROD, name: 'vault-snapshotd', kubeContext: 'production', workload: 'Deployment' },
-  { ...PROD, name: 'vault-snapshotd-drill', kubeContext: 'production', workload: 'CronJob' },
+  {
+    ...PROD,
+    name: 'vault-snapshotd-drill',
+    kubeContext: 'production',
+    workload: 'CronJob',
+    drill: { max_age: 8 * DAY_MS },
+  },
   { ...PROD, name: 'vault-snapshotd-watch', kubeContext: 'monitoring', workload: 'Deployment' },
 ];
 
@@ -45,7 +52,7 @@ describe('the helmfile example', () => {
     });
     expect(await loadRenderedConfiguration(objects)).toMatchObject({
       ignored: [],
-      values: { cluster: { name: cluster } },
+      values: { cluster: { name: cluster }, ...('drill' in release && { drill: release.drill }) },
       destinations: [{ settings: { s3_bucket: bucket, s3_key_prefix: `vault/${cluster}/` } }],
     });
   });

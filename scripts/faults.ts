@@ -58,7 +58,7 @@ async function runAndRecord(): Promise<number> {
   const remaining = ALL_IDS.filter((id) => !recorded.has(id));
 
   const progress = setInterval(() => void printProgress(), PROGRESS_INTERVAL_MS);
-  const code = await runExperiments(remaining, { VAULT_SNAPSHOTD_VERDICTS: VERDICTS_FILE });
+  const code = await runExperiments(remaining, { VAULT_SNAPSHOTD_TEST_VERDICTS: VERDICTS_FILE });
   clearInterval(progress);
   await printProgress();
 
@@ -75,7 +75,7 @@ async function runExperiments(ids: readonly string[], env: Record<string, string
   const vitest = ['node_modules/vitest/vitest.mjs', 'run', '--reporter=dot'];
   return await runNode([...vitest, 'test/system/faults/sample.test.ts'], {
     ...env,
-    VAULT_SNAPSHOTD_FAULTS: ids.join(' '),
+    VAULT_SNAPSHOTD_TEST_FAULTS: ids.join(' '),
   });
 }
 

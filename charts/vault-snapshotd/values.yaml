@@ -78,9 +78,10 @@ persistence:
   # Enough for several snapshots. Also limits an emptyDir.
   size: 10Gi
 
-# Name and value, like in the charts of Vault and OpenBao.
+# Name and value, like in the charts of Vault and OpenBao. A list or an object becomes JSON.
 extraEnvironmentVars: {}
-# Each with envName, secretName and secretKey.
+# Each with envName, secretName and secretKey. Any key of `config` can come from a Secret, for example the bucket:
+# - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET, secretName: bucket, secretKey: name }
 extraSecretEnvironmentVars: []
 extraVolumes: []
 extraVolumeMounts: []

@@ -1,55 +1,59 @@
-// Reads environment variables from files, so that each cluster can have its own variables. There are three
-// kinds of files, and a later kind overrides an earlier kind:
-//
-// 1. the optional file beside each configuration file, such as `snapshot.env` for `snapshot.json`,
-// 2. the optional file that is named after the cluster, and
-// 3. the file in the key `env_file`.
+// Environment files give each cluster its own variables. `parse/layers.ts` reads them, and applies the variables
+// that set a key. This file is about all other variables: those that references such as `{"env": "NAME"}` use,
+// those of other tools such as VAULT_ADDR, and those that have no effect. Among these, `env_file` overrides the
+// optional files, which override the process.
 //
 // The variables are never put into the environment of the process, which all clusters share.
 
-import { parseEnv } from 'node:util';
-import { isFileSystemError } from '../base/file-system.ts';
 import type { Environment } from '../base/secret.ts';
-import { type TrustedUsers, UntrustedFile } from '../base/users/trusted-file.ts';
-import { toSnapshotError } from '../errors.ts';
-import { type ClusterSource, envFileOf } from './clusters.ts';
 import type { DestinationSettings } from './configuration.ts';
 import { type Diagnostics, warnIgnored } from './diagnostics.ts';
-import { FORMATS } from './keys/formats.ts';
 import type { DestinationKind } from './keys/key-definition.ts';
-import { readConfigurationFile } from './parse/configuration-files.ts';
+import { findUnknownVariables, selectSettingVariables } from './keys/variables.ts';
+import type { VariableSource } from './parse/apply-variables.ts';
 import type { Entry } from './parse/entries.ts';
+import type { EnvironmentFile } from './parse/layers.ts';
 import { SECRET_STORES } from './stores/secret-stores.ts';
 
 /**
  * Returns the variables of each environment file of a cluster, by its path, in the order above. A file that
  * cannot be read only causes a warning.
  */
-export async function readEnvironmentFiles(
-  cluster: ClusterSource,
-  entries: readonly Entry[],
-  trustedUsers: TrustedUsers,
+export function collectVariables(
+  files: readonly EnvironmentFile[],
+  isUsed: (name: string) => boolean,
   diagnostics: Diagnostics,
-): Promise<ReadonlyMap<string, Environment>> {
-  const optionalFiles = [...entries.map(({ file }) => envFileOf(file)), cluster.envFile];
-  const explicitFiles = entries
-    .filter(({ key, value }) => key === 'env_file' && FORMATS.path.read(value))
-    .map(({ value }) => String(value));
-
-  const byFile = new Map<string, Environment>();
-  for (const path of new Set([...optionalFiles, ...explicitFiles])) {
-    const text = await readConfigurationFile(path, trustedUsers).catch((thrown: unknown) => {
-      if (thrown instanceof UntrustedFile) throw thrown;
-      const { message, advice, cause } = toSnapshotError(thrown);
-      const isOptionalAndMissing = !explicitFiles.includes(path) && isFileSystemError(cause, 'ENOENT');
-      if (!isOptionalAndMissing) warnIgnored(diagnostics, message, advice);
-      return '';
-    });
-    const variables = parseEnv(text);
-    diagnostics.secrets.set(path, Object.keys(variables));
-    byFile.set(path, variables);
+): ReadonlyMap<string, Environment> {
+  for (const { file, variables, error } of new Map(files.map((file) => [file.file, file])).values()) {
+    if (error) warnIgnored(diagnostics, error.message, error.advice);
+    // A variable that sets a key is recorded later, and only if its value turns out to be a secret.
+    const settings = selectSettingVariables(variables);
+    diagnostics.secrets.set(
+      file,
+      Object.keys(variables).filter((name) => !settings.has(name) || isUsed(name)),
+    );
   }
-  return byFile;
+  // Like any other key, a later `env_file` replaces an earlier one.
+  const explicitFile = files.filter(({ isExplicit }) => isExplicit).slice(-1);
+  const ordered = [...files.filter(({ isExplicit }) => !isExplicit), ...explicitFile];
+  return new Map(ordered.map(({ file, variables }) => [file, variables]));
+}
+
+/** Like an unknown key, an unknown variable is only an error if ignoring it would put the snapshots at risk. */
+export function reportUnknownVariables(
+  sources: readonly VariableSource[],
+  isUsed: (name: string) => boolean,
+  kinds: readonly DestinationKind[],
+  diagnostics: Diagnostics,
+): void {
+  for (const { file, variables } of new Map(sources.map((source) => [source.file, source])).values()) {
+    for (const { name, fix, isDangerous } of findUnknownVariables(variables, kinds)) {
+      if (isUsed(name)) continue;
+      const fact = `${file}, ${name}: unknown variable`;
+      if (isDangerous) diagnostics.errors.push(`${fact}: ${fix}`);
+      else warnIgnored(diagnostics, fact, fix);
+    }
+  }
 }
 
 /**

@@ -19,7 +19,7 @@ import { s3Destination } from '../support/storage/buckets.ts';
 import { openStorage } from '../support/storage/open-storage.ts';
 import { BUCKET, type NodeHost, startDaemonWithHostname, startHosts } from './hosts.ts';
 
-const { VAULT_SNAPSHOTD_CHAOS_MINUTES: minutes = '3' } = process.env;
+const { VAULT_SNAPSHOTD_TEST_CHAOS_MINUTES: minutes = '3' } = process.env;
 const INTERVAL_MS = 10_000;
 const RETAINED = 10;
 /** Daemons are killed most often. */

@@ -49,7 +49,7 @@ livenessProbe:
 {{- define "snapshotd.env" }}
 {{- range $name, $value := .extraEnvironmentVars }}
 - name: {{ $name }}
-  value: {{ $value | quote }}
+  value: {{ or (kindIs "map" $value) (kindIs "slice" $value) | ternary (toJson $value) $value | quote }}
 {{- end }}
 {{- range .extraSecretEnvironmentVars }}
 - name: {{ .envName }}

@@ -7,7 +7,9 @@ import { existsSync } from 'node:fs';
 import { inParallel } from '../../base/async/parallel.ts';
 import { type Note, toNote } from '../../base/note.ts';
 import { readConfiguration } from '../../configuration/configuration.ts';
+import { selectSettingVariables } from '../../configuration/keys/variables.ts';
 import type { ClusterConfiguration, ConfiguredClusters } from '../../configuration/load.ts';
+import { envFileOf } from '../../configuration/parse/layers.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import type { DriverDefinition } from '../../storage/contract.ts';
 import { DRIVERS } from '../../storage/drivers/drivers.ts';
@@ -22,12 +24,14 @@ import { findConfig, loadConfiguration } from './load-configuration.ts';
 export async function loadClusters(context: CommandContext): Promise<ConfiguredClusters<DriverDefinition>> {
   const { cluster, config = CONFIG_PATH, snapshot = '' } = context.flags;
   const isDefaultPath = config === CONFIG_PATH || config === RECOVERY_CONFIG_PATH;
-  if (isDefaultPath && !existsSync(findConfig(context.flags))) {
-    if (snapshot.includes('/')) return { clusters: [createEmptyConfiguration(context)], refused: [] };
-    if (existsSync(snapshot)) throw new SnapshotError('usage', `for the file, write ./${snapshot}`);
-  }
+  const hasNoFile = isDefaultPath && !existsSync(findConfig(context.flags));
+  const readsOnlyFile = hasNoFile && snapshot.includes('/');
+  if (readsOnlyFile && !hasSettingVariables(context))
+    return { clusters: [createEmptyConfiguration(context)], refused: [] };
+  if (hasNoFile && !readsOnlyFile && existsSync(snapshot))
+    throw new SnapshotError('usage', `for the file, write ./${snapshot}`);
 
-  const configured = await loadConfiguration(context);
+  const configured = await loadConfiguration(context, readsOnlyFile ? { needsDestination: false } : {});
   const refused = configured.refused.filter(({ name }) => cluster === undefined || name === cluster);
   if (cluster && refused[0]) throw refused[0].error;
   const clusters = selectNamed(
@@ -37,6 +41,10 @@ export async function loadClusters(context: CommandContext): Promise<ConfiguredC
     ({ name }) => name ?? 'an unnamed cluster',
   );
   return { clusters, refused };
+}
+
+function hasSettingVariables({ host }: CommandContext): boolean {
+  return selectSettingVariables(host.env).size > 0 || existsSync(envFileOf(CONFIG_PATH));
 }
 
 export function describeRefusedClusters({ refused }: ConfiguredClusters<DriverDefinition>): readonly Note[] {

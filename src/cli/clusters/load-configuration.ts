@@ -4,7 +4,12 @@ import { isFileSystemError } from '../../base/file-system.ts';
 import type { Host } from '../../base/host.ts';
 import { type TrustedUsers, trustedUsersOf } from '../../base/users/trusted-file.ts';
 import type { ConfigurationWarning } from '../../configuration/diagnostics.ts';
-import { type ClusterConfiguration, type ConfiguredClusters, load } from '../../configuration/load.ts';
+import {
+  type ClusterConfiguration,
+  type ConfigurationSource,
+  type ConfiguredClusters,
+  load,
+} from '../../configuration/load.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { DriverDefinition } from '../../storage/contract.ts';
@@ -24,15 +29,33 @@ export function findConfig({ config = CONFIG_PATH }: Flags): string {
 }
 
 /**
+ * Returns where a configuration is. Only the default file is optional, so that a wrong path in `--config` is an
+ * error.
+ */
+export function sourceOf(
+  path: string,
+  { env }: Host,
+  trustedUsers: TrustedUsers,
+): ConfigurationSource<DriverDefinition> {
+  return { path, isFileOptional: path === CONFIG_PATH, env, kinds: DRIVERS, trustedUsers };
+}
+
+/**
  * The commands that take snapshots, or check that they can. For these commands, each cluster's configuration
  * must have the key `addr`, and must not contain unseal keys.
  */
 const SNAPSHOT_COMMANDS = ['daemon', 'snapshot', 'check'];
 
-/** On a reload, `running` has the configuration files of the clusters that are already running. */
+interface LoadOverrides {
+  /** On a reload, this has the configuration files of the clusters that are already running. */
+  readonly running?: ReadonlySet<string>;
+  readonly isFileOptional?: false;
+  readonly needsDestination?: false;
+}
+
 export async function loadConfiguration(
   context: CommandContext,
-  running: ReadonlySet<string> = new Set(),
+  overrides: LoadOverrides = {},
 ): Promise<ConfiguredClusters<DriverDefinition>> {
   const { name, flags, host } = context;
   const isForRuns = SNAPSHOT_COMMANDS.includes(name);
@@ -44,13 +67,11 @@ export async function loadConfiguration(
   const isServiceConfig = dirname(resolve(path)) === dirname(CONFIG_PATH);
   const env = { CREDENTIALS_DIRECTORY: dirname(isServiceConfig ? RECOVERY_CONFIG_PATH : path), ...host.env };
   const configured = await load({
-    path,
+    ...sourceOf(path, host, findTrustedUsers(context)),
     env,
-    kinds: DRIVERS,
     isForRuns,
-    running,
     clock: host.clock,
-    trustedUsers: findTrustedUsers(context),
+    ...overrides,
   }).catch((error: unknown) => refuseUntrustedFile(withAccessAdvice(withRecoveryAdvice(error, flags), host)));
 
   if (isForRuns) configured.clusters.forEach(rejectRecoveryKeys);

@@ -1,6 +1,7 @@
 // This folder lets a command talk to the daemon or the watcher on the same host, through the control socket
 // in its state directory. This file finds the socket and sends a request. `daemon-requests.ts` declares the
-// requests and the schemas of their responses. `delegate-once.ts` asks for the snapshot of `--once`.
+// requests and the schemas of their responses. `delegate-once.ts` asks for the snapshot of `--once`, unless
+// `compare-variables.ts` finds that the command has other settings.
 
 import { existsSync } from 'node:fs';
 import { bestEffort } from '../../base/async/timeout.ts';
@@ -11,7 +12,7 @@ import { listStateDirectories, listUsableStateDirectories } from '../../configur
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../monitoring/http/control-client.ts';
 import type { ManualSnapshot } from '../../snapshot/manifest.ts';
-import { findConfig, findTrustedUsers } from '../clusters/load-configuration.ts';
+import { findConfig, findTrustedUsers, sourceOf } from '../clusters/load-configuration.ts';
 import { CONFIG_PATH, type CommandContext } from '../context.ts';
 import { DAEMON_REQUESTS, type DaemonRequest } from './daemon-requests.ts';
 
@@ -25,7 +26,8 @@ export async function askDaemon<Response>(
   kind: 'daemon' | 'watcher' = 'daemon',
 ): Promise<Response | undefined> {
   const { flags, host, stop } = context;
-  const configured = await findSpoolPath(findConfig(flags), findTrustedUsers(context)).catch(() => undefined);
+  const source = sourceOf(findConfig(flags), host, findTrustedUsers(context));
+  const configured = await findSpoolPath(source).catch(() => undefined);
   // The two lists only differ for root, which finds both another user's daemon and its own.
   const input = { configured, ...host };
   const directories = new Set([...listStateDirectories(input), ...(await listUsableStateDirectories(input))]);

@@ -97,6 +97,8 @@ export const DAEMON_REQUESTS = {
   /** Takes a snapshot of each cluster, and returns the key, the outcome and the problems of each. */
   snapshots: (query: Query) =>
     post('snapshots', query, v.array(v.tuple([v.string(), RunOutcomeSchema, ProblemsAfterRun]))),
+  /** Returns the SHA-256 of each of the daemon's variables that sets a key. */
+  variables: () => post('variables', {}, v.record(v.string(), v.string())),
 };
 
 function post<Response>(

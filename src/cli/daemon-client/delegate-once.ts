@@ -15,6 +15,7 @@ import { formatMessage, ignoreCodes, partsOf } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { CommandContext } from '../context.ts';
 import { askDaemon } from './ask-daemon.ts';
+import { findDifferingVariables } from './compare-variables.ts';
 import { DAEMON_REQUESTS, type DelegatedRun } from './daemon-requests.ts';
 
 /**
@@ -26,6 +27,10 @@ export async function delegateOnce(
   log: Log,
   context: CommandContext,
 ): Promise<DelegatedRun | undefined> {
+  // A daemon that cannot tell its variables, such as one of version 2.0, does not get the run.
+  const differing = await findDifferingVariables(context).catch(() => undefined);
+  if (differing?.length !== 0) return undefined;
+
   const request = DAEMON_REQUESTS.once({
     config: resolve(findConfig(context.flags)),
     address: addressOf(loaded),

@@ -10,6 +10,7 @@
 // A process that stays root applies the rule again whenever it loads the configuration. So it does not help an
 // attacker to replace a file after the check in this file.
 
+import { existsSync } from 'node:fs';
 import { type Host, TERMINAL_WIDTH_VARIABLE } from '../../base/host.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
 import { findUserName, type User } from '../../base/users/accounts.ts';
@@ -17,7 +18,7 @@ import { isOwnDescriptor, trustedUsersOf, type UntrustedFile } from '../../base/
 import { findUntrustedFile } from '../../configuration/load.ts';
 import { findDaemonAccount, isServiceFile } from '../../configuration/service.ts';
 import { type Distrust, explainDistrust } from '../../configuration/untrusted-file.ts';
-import { findConfig } from '../clusters/load-configuration.ts';
+import { findConfig, sourceOf } from '../clusters/load-configuration.ts';
 import { CONFIG_PATH, type Flags, type ParsedCommand, RECOVERY_CONFIG_PATH } from '../context.ts';
 import { handlesKeys } from '../program.ts';
 import { passOnDistrust } from './inherited-distrust.ts';
@@ -67,7 +68,9 @@ export async function findFileThatRecoveriesRefuse(flags: Flags, host: Host): Pr
 
 async function findFirstUntrusted(config: string, host: Host): Promise<UntrustedFile | undefined> {
   // A pipe can only be read once, which `load` has to do.
-  return isOwnDescriptor(config) ? undefined : await findUntrustedFile(config, trustedUsersOf(host));
+  return isOwnDescriptor(config)
+    ? undefined
+    : await findUntrustedFile(sourceOf(config, host, trustedUsersOf(host)));
 }
 
 /**
@@ -75,6 +78,6 @@ async function findFirstUntrusted(config: string, host: Host): Promise<Untrusted
  * because that user must not get the daemon's snapshots and credentials just by having root look at a file.
  */
 async function chooseUser(config: string, { path, writer }: UntrustedFile): Promise<User> {
-  const isDaemonsConfig = isServiceFile(config) || isServiceFile(path);
+  const isDaemonsConfig = (isServiceFile(config) && existsSync(config)) || isServiceFile(path);
   return (isDaemonsConfig ? await findDaemonAccount() : undefined) ?? writer;
 }

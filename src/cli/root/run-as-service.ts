@@ -4,6 +4,7 @@
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { Host } from '../../base/host.ts';
+import { selectSettingVariables } from '../../configuration/keys/variables.ts';
 import { buildServiceCommand, SERVICE_UNIT } from '../../configuration/service.ts';
 import { SnapshotError } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
@@ -58,10 +59,12 @@ export async function runAsService(
 
 /**
  * Whether the command needs the service's settings. It must use the daemon's configuration file, and no file
- * from the command line. A daemon without a terminal is the service itself.
+ * from the command line. With variables that set keys, it has another configuration, which the unit would not
+ * get. A daemon without a terminal is the service itself.
  */
 function doesServiceWork({ name, args, flags }: ParsedCommand, host: Host): boolean {
-  const isServiceConfig = findConfig(flags) === findConfig({ config: CONFIG_PATH });
+  const isServiceConfig =
+    findConfig(flags) === findConfig({ config: CONFIG_PATH }) && selectSettingVariables(host.env).size === 0;
   const isService = name === 'daemon' && !(flags.once || flags.reload || host.isStdinTerminal);
   const namesFile = args.some((word) => word.includes('/'));
   return SERVICE_COMMANDS.has(name) && isServiceConfig && !isService && !namesFile;

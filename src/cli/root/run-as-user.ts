@@ -5,10 +5,18 @@ import { once } from 'node:events';
 import { isAbsolute, resolve } from 'node:path';
 import type { Host } from '../../base/host.ts';
 import type { Environment } from '../../base/secret.ts';
+import { toOneLine } from '../../base/text/one-line.ts';
 import { findAccount, type User } from '../../base/users/accounts.ts';
 import { startAsUser } from '../../base/users/switch-user.ts';
+import {
+  findUnknownVariables,
+  listKeyVariables,
+  selectSettingVariables,
+} from '../../configuration/keys/variables.ts';
+import { mightContainSecret } from '../../configuration/parse/apply-variables.ts';
 import { prepareStateDirectoryFor } from '../../configuration/state-directory.ts';
 import { SnapshotError } from '../../errors.ts';
+import { DRIVERS } from '../../storage/drivers/drivers.ts';
 
 /** The variables of root that the other user gets, because they are not secret. */
 const PUBLIC_VARIABLES = [
@@ -30,8 +38,15 @@ export async function runAsUser(
   host: Host,
   variables: Environment,
 ): Promise<number> {
+  // The other process does not get unknown variables, which might be secrets, so it cannot report them.
+  for (const { name, fix, isDangerous } of findUnknownVariables(host.env, DRIVERS)) {
+    const message = `environment, ${name}: unknown variable: ${fix}`;
+    if (isDangerous) throw new SnapshotError('config_invalid', message);
+    host.err(`${toOneLine(message)}\n`);
+  }
   const env = {
     ...selectPublicVariables(host.env),
+    ...selectSettings(host.env),
     ...variables,
     HOME: (await findAccount(user.uid))?.home ?? '/',
     STATE_DIRECTORY: await prepareStateDirectoryFor(user, host),
@@ -48,6 +63,25 @@ export async function runAsUser(
   await once(child, 'close');
   if (child.exitCode !== null) return child.exitCode;
   throw new SnapshotError('stopped', `the process of user ${user.uid} was stopped by ${child.signalCode}`);
+}
+
+/**
+ * Returns root's variables that set keys. Throws if one might contain a secret: the other user must not get it,
+ * and without it, the command would run with other settings, for example without `signing_key`.
+ */
+function selectSettings(env: Environment): Environment {
+  const texts = selectSettingVariables(env);
+  const settings: Record<string, string> = {};
+  for (const variable of listKeyVariables(DRIVERS)) {
+    const text = texts.get(variable.name);
+    if (text === undefined) continue;
+    if (mightContainSecret(text, variable))
+      throw new SnapshotError('refused', `${variable.name}: root does not pass a secret to another user`, {
+        advice: 'make root the owner of that file, or run this as the other user',
+      });
+    settings[variable.name] = text;
+  }
+  return settings;
 }
 
 function selectPublicVariables(env: Environment): Environment {

@@ -12,6 +12,7 @@ import { type OpenSecret, parseReference } from '../secret-reference.ts';
 import { parseDuration } from './duration.ts';
 import {
   acceptedKeys,
+  describeFields,
   fieldWithRule,
   LineSchema,
   type ObjectSchema,
@@ -21,7 +22,7 @@ import {
   toFlag,
 } from './objects.ts';
 import { parseRecipients, type Recipients } from './recipients.ts';
-import { parseRetention, type RetentionPolicy } from './retention.ts';
+import { parseRetention, RETENTION_FIELDS, type RetentionPolicy } from './retention.ts';
 
 export interface Format<Value> {
   /**
@@ -31,6 +32,8 @@ export interface Format<Value> {
   readonly rule: string;
   /** Whether the strings in such a value are secrets, unless they are part of a reference. */
   readonly isSecret?: true;
+  /** If the value can be an object with fixed keys, the rule for each of them. */
+  readonly fields?: Readonly<Record<string, string>>;
   /**
    * Normalizes a string from the file, a variable or a default, before it is validated. It must not throw.
    */
@@ -90,9 +93,10 @@ function stringMatching(rule: string, pattern: RegExp, isValid = (_: string) => 
 }
 
 /** Returns a format that accepts one value of this format, or a list of them. The result is always a list. */
-function listOf<Value>({ rule, read, isSecret }: Format<Value>): Format<readonly Value[]> {
+function listOf<Value>({ rule, read, isSecret, fields }: Format<Value>): Format<readonly Value[]> {
   return {
     ...(isSecret && { isSecret }),
+    ...(fields && { fields }),
     rule: `${rule}, or a list of them`,
     read(written, open) {
       const items = [written].flat().map((item) => read(item, open));
@@ -102,7 +106,11 @@ function listOf<Value>({ rule, read, isSecret }: Format<Value>): Format<readonly
 }
 
 function objectOf<Schema extends ObjectSchema>(schema: Schema, rule: string) {
-  return { rule, read: (written: unknown) => (isRecord(written) ? parseObject(schema, written) : undefined) };
+  return {
+    rule,
+    fields: describeFields(schema),
+    read: (written: unknown) => (isRecord(written) ? parseObject(schema, written) : undefined),
+  };
 }
 
 const REFERENCE_RULE = 'a reference such as {"file": "/path"} (docs/secrets.md)';
@@ -205,6 +213,7 @@ const webhook: Format<Webhook> = {
     `a URL, a reference to one, or {"url": …, "format": …, "headers": …, "secret": …} ` +
     `with the format ${WEBHOOK_FORMATS.join(', ')}`,
   isSecret: true,
+  fields: describeFields(WebhookSchema),
   read(written, open) {
     const isUrl = !isRecord(written) || parseReference(written) !== undefined;
     const fields = parseObject(WebhookSchema, isUrl ? { url: written } : written, { hasSecrets: true });
@@ -238,6 +247,7 @@ interface Canary {
 
 const canary: Format<Canary> = {
   rule: 'a path such as "secret/check_timestamp", or {"mount": "secret", "path": "check_timestamp"}',
+  fields: describeFields(CanarySchema),
   read(written) {
     if (isRecord(written)) return { path: 'check_timestamp', ...parseObject(CanarySchema, written) };
     const [mount, ...names] = v.is(VaultPathSchema, written) ? written.split('/') : [];
@@ -345,6 +355,7 @@ export const FORMATS = {
   } satisfies Format<KeyPrefix>,
   retain: {
     rule: 'a number such as 72, or {"last": 24, "daily": 14, "weekly": 8, "monthly": 12, "yearly": 3, "within": "30d"}',
+    fields: RETENTION_FIELDS,
     read: parseRetention,
   } satisfies Format<RetentionPolicy>,
   recipients: {

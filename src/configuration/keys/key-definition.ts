@@ -1,6 +1,6 @@
 // Each configuration key has one `KeyDefinition`, with its format, default and documentation. The validation,
-// the TypeScript type of its value, the reference page, the JSON Schema and the examples of `init` are all
-// derived from that definition.
+// the TypeScript type of its value, its environment variable, the reference page, the JSON Schema and the
+// examples of `init` are all derived from that definition.
 
 import type { InferOutput } from 'valibot';
 import type { Fields } from '../../base/fields.ts';
@@ -14,8 +14,8 @@ export interface KeyDefinition<Format extends FormatDefinition = FormatDefinitio
   readonly default: Default;
   readonly required?: boolean;
   /**
-   * The environment variables to use if the key is not in the file. The first one that is set wins.
-   * `BAO_ADDR` works like `VAULT_ADDR`.
+   * The variables of other tools that apply if neither the file nor the key's own variable sets the key. The
+   * first one that is set wins. `BAO_ADDR` works like `VAULT_ADDR`.
    */
   readonly env?: string | readonly string[];
   /** An example value for `init` and the documentation. */

@@ -4,7 +4,8 @@
 //
 // `key-definition.ts` explains what a definition is. Each definition names a *format* from `formats.ts`,
 // which validates and converts the value, with help from `duration.ts`, `objects.ts`, `recipients.ts` and
-// `retention.ts`. `agent-keys.ts` translates the keys of other snapshot agents into ours.
+// `retention.ts`. `agent-keys.ts` translates the keys of other snapshot agents into ours. `variables.ts`
+// derives the name of each key's environment variable.
 
 import * as v from 'valibot';
 import { defineKey, type KeyDefinitions, type Values } from './key-definition.ts';

@@ -36,6 +36,18 @@ export function acceptedKeys({ entries }: ObjectSchema): readonly string[] {
   return Object.keys(entries).filter((key) => !isRefused(entries[key]));
 }
 
+/** Returns the rule of each accepted field, for the reference. A field inside a field has a dotted name. */
+export function describeFields(schema: ObjectSchema): Readonly<Record<string, string>> {
+  const rules: Record<string, string> = {};
+  for (const key of acceptedKeys(schema)) {
+    const field = schema.entries[key]!;
+    rules[key] = v.getDescription(field) ?? '';
+    for (const innerKey of Object.keys(fieldOf(fieldOf(field, 'wrapped'), 'entries') ?? {}))
+      rules[`${key}.${innerKey}`] = `see \`${key}\``;
+  }
+  return rules;
+}
+
 /** A string without line breaks or other control characters. */
 export const LineSchema = v.pipe(
   v.string(),

@@ -14,6 +14,11 @@ export type RetentionPolicy = Readonly<typeof KEEP_ALL>;
 
 const COUNT_RULES = ['last', 'hourly', 'daily', 'weekly', 'monthly', 'yearly'] as const;
 
+export const RETENTION_FIELDS = {
+  ...Object.fromEntries(COUNT_RULES.map((rule) => [rule, 'a number of snapshots'])),
+  within: 'a duration, such as "30d"',
+};
+
 /**
  * Parses the value of `retain`. Returns undefined if it is neither a whole number nor an object, and throws
  * if one of its rules is invalid.
@@ -29,7 +34,7 @@ export function parseRetention(written: unknown): RetentionPolicy | undefined {
     const rule = COUNT_RULES.find((ruleName) => ruleName === key);
     if (rule) policy[rule] = parseCount(name, amount ?? 0);
     else if (key === 'within') policy.within_ms = parseWithin(amount);
-    else throw new Error(describeUnknownKey(name, [...COUNT_RULES, 'within']));
+    else throw new Error(describeUnknownKey(name, Object.keys(RETENTION_FIELDS)));
   }
   // An object such as `{"last": 0}` reads as "keep nothing", but a policy with only zeros keeps everything.
   // So such an object is rejected, instead of doing the opposite of what it says.

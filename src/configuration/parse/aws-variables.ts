@@ -34,8 +34,9 @@ function addReferences(bucket: Entry, variables: Environment): Entry {
   if (!isRecord(bucket.value) || !keysInUse.includes('s3_bucket')) return bucket;
   if (keysInUse.some((key) => CREDENTIAL_KEYS.includes(key))) return bucket;
   const entries = [...bucket.entries];
+  const { file, line, variable } = bucket;
   for (const [key, name] of Object.entries(VARIABLES_BY_KEY))
     if (variables[name])
-      entries.push({ key, value: { env: name }, file: bucket.file, line: bucket.line, entries: [] });
+      entries.push({ file, line, ...(variable && { variable }), key, value: { env: name }, entries: [] });
   return { ...bucket, entries };
 }

@@ -1,41 +1,11 @@
 import { realpath } from 'node:fs/promises';
-import { basename, dirname, resolve } from 'node:path';
+import { basename, dirname } from 'node:path';
 import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { findGroupName } from '../../base/users/accounts.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
 import { findDaemonAccount } from '../service.ts';
-import { type Entry, invalidConfiguration, parseEntries, positionOf } from './entries.ts';
-
-/**
- * Reads the entries of a JSON or YAML file, including those that it inherits from its `base`. `includedBy` is
- * the chain of files that have included this file.
- */
-export async function readEntries(
-  path: string,
-  trustedUsers: TrustedUsers,
-  includedBy: readonly string[] = [],
-): Promise<readonly Entry[]> {
-  const ownEntries = parseEntries(await readConfigurationFile(path, trustedUsers), path);
-  const base = ownEntries.find(({ key }) => key === 'base');
-  // If the value of the key `base` is not a string, the validation reports that later, together with all
-  // other errors.
-  if (typeof base?.value !== 'string' || base.value === '') return ownEntries;
-  const basePath = resolve(dirname(path), base.value);
-  if ([path, ...includedBy].includes(basePath))
-    throw invalidConfiguration([`${positionOf(base)}: base: ${basePath}: circular reference`]);
-  return extendEntries(await readEntries(basePath, trustedUsers, [path, ...includedBy]), ownEntries);
-}
-
-/**
- * Combines the entries of a file with the entries of the file that it extends with `base`. A key in the
- * extending file replaces the whole inherited key. A key with the value null replaces nothing.
- */
-export function extendEntries(base: readonly Entry[], ownEntries: readonly Entry[]): readonly Entry[] {
-  const ownKeys = new Set(ownEntries.filter(({ value }) => value !== null).map(({ key }) => key));
-  return [...base.filter(({ key }) => !ownKeys.has(key)), ...ownEntries];
-}
 
 /**
  * Reads a file that is part of a configuration. Throws `UntrustedFile` if anyone besides `trustedUsers`

@@ -22,14 +22,20 @@ export interface Entry {
    * list, this is its index.
    */
   readonly key: string;
+  /** The path of the file, or `PROCESS_ENVIRONMENT`. */
   readonly file: string;
   readonly line: number;
+  /** The name of the variable that has set the key. Such an entry has no line. */
+  readonly variable?: string;
   readonly value: unknown;
   /** The nested entries, if the value is an object or a list. */
   readonly entries: readonly Entry[];
   /** If the key is set more than once, the line of the previous occurrence. */
   readonly earlier?: number;
 }
+
+/** Stands in for the path of a file, if a setting comes from a variable of the process. */
+export const PROCESS_ENVIRONMENT = 'environment';
 
 const QUOTE_ASTERISK = 'a value that begins with "*" needs quotes';
 const WRONG_INDENTATION = 'wrong indentation';
@@ -154,8 +160,8 @@ function rejectOtherProgramsFile(file: unknown, path: string): void {
 }
 
 /** Returns the position of an entry for messages, such as `snapshot.json:12`. */
-export function positionOf({ file, line }: Entry): string {
-  return `${file}:${line}`;
+export function positionOf({ file, line, variable }: Pick<Entry, 'file' | 'line' | 'variable'>): string {
+  return variable ? `${file}, ${variable}` : `${file}:${line}`;
 }
 
 /** Returns a single error with a line for each message, sorted by file and line number. */

@@ -16,7 +16,7 @@ import {
   type Values,
 } from '../keys/key-definition.ts';
 import type { OpenSecret } from '../secret-reference.ts';
-import { type Entry, positionOf } from './entries.ts';
+import { type Entry, PROCESS_ENVIRONMENT, positionOf } from './entries.ts';
 import { type Block, resolveKeys } from './resolve-keys.ts';
 
 /** A key with a valid value. */
@@ -31,6 +31,7 @@ export interface Setting {
   readonly origin: Origin;
 }
 
+/** The kind `variable` is for names such as VAULT_ADDR. A key's own variable is an entry, as in a file. */
 export type Origin =
   | { readonly kind: 'file'; readonly entry: Entry }
   | { readonly kind: 'variable'; readonly name: string }
@@ -107,9 +108,9 @@ export function convertSettings<Keys extends KeyDefinitions>(
   return values as Values<Keys>;
 }
 
-function describeOrigin(origin: Origin): string {
+export function describeOrigin(origin: Origin): string {
   if (origin.kind === 'file') return positionOf(origin.entry);
-  return origin.kind === 'variable' ? `environment, ${origin.name}` : 'default';
+  return origin.kind === 'variable' ? `${PROCESS_ENVIRONMENT}, ${origin.name}` : 'default';
 }
 
 export function isValidValue(definition: KeyDefinition, value: unknown): boolean {
@@ -144,8 +145,9 @@ function findSetVariable({ env: names = [] }: KeyDefinition, env: Environment): 
 
 function chooseOrigin(entry: Entry | undefined, variable: string | undefined, isListed: boolean): Origin {
   // A value in the file wins over an environment variable. The exception is `AZURE_*` variables, which
-  // override the file, as in the Lucretius agent. That exception does not apply to the items of a list.
-  const isOverridden = !isListed && variable?.startsWith('AZURE_');
+  // override the file, as in the Lucretius agent. That exception does not apply to the items of a list,
+  // nor to a key that its own variable has set.
+  const isOverridden = !isListed && !entry?.variable && variable?.startsWith('AZURE_');
   if (entry && !isOverridden) return { kind: 'file', entry };
   return variable === undefined ? { kind: 'default' } : { kind: 'variable', name: variable };
 }

@@ -2,7 +2,8 @@
 // the program uses.
 //
 // `configuration-files.ts` reads the files, and `entries.ts` parses each file into *entries*: keys with their
-// value, file and line. `aws-variables.ts` adds entries for AWS credentials from environment files. This file
+// value, file and line. `apply-variables.ts` does the same for environment variables, and `layers.ts` decides
+// which entries win. `aws-variables.ts` adds entries for AWS credentials from environment files. This file
 // splits the entries of one cluster into *blocks*: the general keys at the top level, and one block for each
 // destination. For each block, `resolve-keys.ts` matches the entries with our keys, and `parse-block.ts`
 // validates their values.

@@ -31,7 +31,9 @@ export function resolveKeys(block: Block, diagnostics: Diagnostics): ReadonlyMap
     // A translated key can stand for one field of an object, such as `s3_options.ACL`.
     const [, objectKey = '', fieldName = ''] = /^(.+)\.(.+)$/.exec(key) ?? [];
     if (definitions.has(key)) {
-      resolved.set(key, mergeObjects(resolved.get(key), entry));
+      // A variable overrides the file, even if the file has another name for the same key.
+      const isOverridden = resolved.get(key)?.variable && !entry.variable && block.entries.includes(entry);
+      if (!isOverridden) resolved.set(key, mergeObjects(resolved.get(key), entry));
     } else if (definitions.has(objectKey)) {
       const objectEntry = { ...entry, value: { [fieldName]: entry.value } };
       resolved.set(objectKey, mergeObjects(resolved.get(objectKey), objectEntry));
@@ -47,10 +49,13 @@ export function resolveKeys(block: Block, diagnostics: Diagnostics): ReadonlyMap
 /**
  * Returns the later of two entries for the same key, with the fields of both if they are objects. Entries
  * from different files are never merged. The result only names one file, so a message about a field could
- * name the wrong one.
+ * name the wrong one. A variable is merged with any file, or it would drop the other fields.
  */
 function mergeObjects(previous: Entry | undefined, entry: Entry): Entry {
-  if (previous?.file !== entry.file || !isRecord(previous.value) || !isRecord(entry.value)) return entry;
+  if (!isRecord(previous?.value) || !isRecord(entry.value)) return entry;
+  if (previous.variable && !entry.variable)
+    return { ...previous, value: { ...entry.value, ...previous.value } };
+  if (previous.file !== entry.file && !entry.variable) return entry;
   return { ...entry, value: { ...previous.value, ...entry.value } };
 }
 
@@ -108,7 +113,7 @@ function* translate(
       yield [translation, entry];
     } else if (typeof translation === 'function') {
       for (const [ourKey, converted] of Object.entries(translation(value, blockValues)))
-        yield [ourKey, { ...entry, value: converted }];
+        yield [ourKey, converted === value ? entry : { ...entry, value: converted }];
     } else {
       diagnostics.errors.push(`${position}: ${prefix}${key}: ${translation.refused}`);
     }

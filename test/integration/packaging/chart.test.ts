@@ -256,6 +256,37 @@ describe('the Helm chart', () => {
     );
   });
 
+  it('takes the bucket and the login from a Secret', async () => {
+    const secret = { VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET: 'acme', VAULT_SNAPSHOTD_ROLE_ID: 'role' };
+    const variables = Object.keys(secret).map((envName) => ({
+      envName,
+      secretName: 'backup',
+      secretKey: envName,
+    }));
+    const { stdout } = await run(helm, [
+      ...['template', 'prod', CHART, '--set', 'image.repository=registry.test/vault-snapshotd'],
+      ...['--set-json', `extraSecretEnvironmentVars=${JSON.stringify(variables)}`],
+      ...['--set-json', 'extraEnvironmentVars={"VAULT_SNAPSHOTD_RETAIN": {"daily": 7}}'],
+    ]);
+    const manifests = parseAllDocuments(stdout).map((document) => document.toJS() as Manifest);
+    const { spec } = manifests.find(({ kind }) => kind === 'Deployment')!;
+    const retain = { name: 'VAULT_SNAPSHOTD_RETAIN', value: '{"daily":7}' };
+    expect((spec?.template as { readonly spec: Pod }).spec.containers[0].env).toEqual([
+      retain,
+      ...Object.keys(secret).map((name) => ({
+        name,
+        valueFrom: { secretKeyRef: { name: 'backup', key: name } },
+      })),
+    ]);
+
+    const file = manifests.find(({ kind }) => kind === 'Secret')!.stringData!['snapshot.json']!;
+    expect(await writeAndLoad(file, { env: { ...secret, [retain.name]: retain.value } })).toMatchObject({
+      values: { vault_auth_method: undefined, role_id: expect.anything() },
+      destinations: [{ settings: { s3_bucket: 'acme' }, retain: { daily: 7 } }],
+      ignored: [],
+    });
+  });
+
   it('rejects a configuration without a destination', async () => {
     const settings = 'image.repository=registry.test/vault-snapshotd,config.frequency=1h';
     const rendering = run(helm, ['template', 'prod', CHART, '--set', settings]);

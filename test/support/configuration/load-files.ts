@@ -39,7 +39,7 @@ export async function writeAndLoad(
   for (const [path, text] of Object.entries(contents)) {
     await mkdir(dirname(join(directory, path)), { recursive: true });
     const written = typeof text === 'string' ? text : JSON.stringify(text);
-    await writeFile(join(directory, path), written.replaceAll('DIR', directory), {
+    await writeFile(join(directory, path), written.replaceAll(/\bDIR/g, directory), {
       mode: modes[path] ?? 0o600,
     });
   }

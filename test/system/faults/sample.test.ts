@@ -12,7 +12,8 @@ import { SEED, SeededRandom } from '../../support/helpers/seeded-random.ts';
  * scripts/faults.ts passes the IDs of the experiments to run, and the file that their results are appended
  * to.
  */
-const { VAULT_SNAPSHOTD_FAULTS: requestedIds, VAULT_SNAPSHOTD_VERDICTS: verdictsFile } = process.env;
+const { VAULT_SNAPSHOTD_TEST_FAULTS: requestedIds, VAULT_SNAPSHOTD_TEST_VERDICTS: verdictsFile } =
+  process.env;
 const CONCURRENCY = 6;
 const SAMPLE_SIZE = process.env.VAULT_SNAPSHOTD_TEST_FULL === '1' ? 6 : 0;
 const TIMEOUT_MS = 5_400_000;

@@ -402,6 +402,33 @@ describe("a command without keys, with another user's configuration", () => {
     for (const leak of [ROOT_SECRET, keys, '/dev/pts', 'has a terminal']) expect(record).not.toContain(leak);
   });
 
+  it("gets root's variables that set keys, and does not start if one has a secret", async () => {
+    const fixture = await createFixture();
+    const { config, readRecord } = await configureSpy(fixture, 'theirs/snapshot.json', 'id -u; env');
+    const list = [...BUNDLE_COMMAND, 'list', '--config', config];
+
+    const output = await fixture.runCommand(list, { VAULT_SNAPSHOTD_RESTIC_STORAGE_PASSWORD: ROOT_SECRET });
+    expect(output).toContain(
+      'VAULT_SNAPSHOTD_RESTIC_STORAGE_PASSWORD: root does not pass a secret to another user',
+    );
+    expect(await readRecord()).toBe('');
+
+    await fixture.runCommand(list, {
+      VAULT_SNAPSHOTD_RESTIC_STORAGE_REPOSITORY: 's3:http://127.0.0.1:1/other',
+    });
+    expect(await readRecord()).toContain('RESTIC_REPOSITORY=s3:http://127.0.0.1:1/other');
+  });
+
+  it("is the owner of an environment file that root's variable names", async () => {
+    const fixture = await createFixture();
+    const { config, readRecord } = await configureSpy(fixture, 'root.json', 'id -u');
+    const envFile = await fixture.write('theirs/.env', 'VAULT_SNAPSHOTD_RESTIC_STORAGE_HOST=theirs');
+    const output = await fixture.runCommand([...BUNDLE_COMMAND, 'list', '--config', config], {
+      VAULT_SNAPSHOTD_ENV_FILE: envFile,
+    });
+    expect(await readRecord(), output).toBe(`${OTHER_USER}\n`);
+  });
+
   it.each([
     ['an ACL', 0, `setfacl -m u:${OTHER_USER}:rw`, `${NOBODY} ${NOBODY}`],
     ['an ACL', DISK_GROUP, `setfacl -m u:${OTHER_USER}:rw`, `${NOBODY} ${NOBODY}`],

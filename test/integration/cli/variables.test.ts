@@ -1,0 +1,103 @@
+// Runs commands and the daemon without a configuration file.
+
+import { readdir, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { SECRET, startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { hourlyButNotNow } from '../../support/helpers/wait.ts';
+import { runInProcess, startInProcess } from '../../support/program/in-process.ts';
+
+async function createFixture() {
+  const home = await scratchDirectory();
+  const env = {
+    VAULT_SNAPSHOTD_ADDR: (await startFakeLeader()).address,
+    VAULT_SNAPSHOTD_TOKEN: SECRET,
+    VAULT_SNAPSHOTD_FREQUENCY: hourlyButNotNow(),
+    VAULT_SNAPSHOTD_SPOOL_PATH: join(home, 'state'),
+    VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH: join(home, 'snapshots'),
+  };
+  const listSnapshots = async (directory = 'snapshots') =>
+    (await readdir(join(home, directory))).filter((name) => name.endsWith('.snap'));
+  return { home, env, listSnapshots };
+}
+
+describe('with variables', () => {
+  it('takes a snapshot without a configuration file', async () => {
+    const { home, env, listSnapshots } = await createFixture();
+    expect(await runInProcess(['--once'], { env })).toMatchObject({ code: 0 });
+    const [snapshot = ''] = await listSnapshots();
+
+    // A scheduled drill passes the default path, and a snapshot file needs no destination.
+    const list = await runInProcess(['list', '--json', '--config', '/etc/vault.d/snapshot.json'], { env });
+    expect(list.stdout).toContain(snapshot);
+    const verify = await runInProcess(['verify', join(home, 'snapshots', snapshot)], {
+      env: { ...env, VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH: '' },
+    });
+    expect(verify).toMatchObject({ code: 0 });
+  });
+
+  it('still needs the file that --config names, or any setting at all', async () => {
+    const { home, env } = await createFixture();
+    const named = await runInProcess(['check', '--config', join(home, 'typo.json')], { env });
+    expect(named.stderr).toContain('typo.json: no such file');
+    const onlyLinks = await runInProcess(['check'], { env: { VAULT_SNAPSHOTD_SERVICE_HOST: '10.0.0.1' } });
+    expect(onlyLinks.stderr).toContain('/etc/vault.d/snapshot.json: no such file');
+  });
+
+  it('shows where each value comes from, but no secret', async () => {
+    const { env: variables } = await createFixture();
+    const env = { ...variables, VAULT_SNAPSHOTD_RETAIN: '{"daily": 7}', VAULT_CACERT: '/etc/ca.pem' };
+    const { stdout } = await runInProcess(['check', '--offline', '--settings'], { env });
+    expect(stdout.split('\n')).toEqual(
+      expect.arrayContaining([
+        'token: "[secret]" # environment, VAULT_SNAPSHOTD_TOKEN',
+        'retain: { daily: 7 } # environment, VAULT_SNAPSHOTD_RETAIN',
+        '  ca_cert: /etc/ca.pem # environment, VAULT_CACERT',
+        'timezone: UTC # default',
+      ]),
+    );
+    const json = await runInProcess(['check', '--offline', '--settings', '--json'], { env });
+    expect(JSON.parse(json.stdout).rows).toMatchObject([
+      { detail: 'environment', origins: { token: 'environment, VAULT_SNAPSHOTD_TOKEN' } },
+    ]);
+    expect(stdout + json.stdout).not.toContain(SECRET);
+  });
+
+  it('only asks the daemon for a snapshot if it has the same variables', async () => {
+    const { home, env, listSnapshots } = await createFixture();
+    await startInProcess([], { env }).line(/run_done/);
+
+    const same = await runInProcess(['--once'], { env: { ...env, VAULT_SNAPSHOTD_LOG_LEVEL: 'debug' } });
+    expect(same.stderr).toContain('daemon_asked');
+
+    const otherEnv = { ...env, VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH: join(home, 'other') };
+    expect((await runInProcess(['--once'], { env: otherEnv })).stderr).not.toContain('daemon_asked');
+    expect(await listSnapshots('other')).toHaveLength(1);
+    expect((await runInProcess(['snapshot'], { env: otherEnv })).stderr).toContain(
+      'VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH: the daemon on this host has other settings',
+    );
+  });
+
+  it('reads the environment file again in a reload, and rejects a new typo', async () => {
+    const { home, env: variables, listSnapshots } = await createFixture();
+    const envFile = join(home, '.env');
+    const write = (changes: object) => {
+      const lines = Object.entries({ ...variables, ...changes }).map(([name, value]) => `${name}='${value}'`);
+      return writeFile(envFile, lines.join('\n'), { mode: 0o600 });
+    };
+    const env = { VAULT_SNAPSHOTD_ENV_FILE: envFile };
+    await write({});
+    await startInProcess([], { env }).line(/run_done/);
+
+    await write({ VAULT_SNAPSHOTD_RETIAN: '3' });
+    expect((await runInProcess(['--reload'], { env })).stderr).toContain(
+      'did you mean "VAULT_SNAPSHOTD_RETAIN"?',
+    );
+
+    await write({ VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH: join(home, 'other') });
+    expect(await runInProcess(['--reload'], { env })).toMatchObject({ code: 0 });
+    await runInProcess(['snapshot'], { env });
+    expect(await listSnapshots('other')).not.toEqual([]);
+  });
+});

@@ -250,6 +250,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
     tests: [
       'test/e2e/recovery/drill/*.slow.test.ts',
       'test/system/recovery/aws-kms.test.ts',
+      'test/system/recovery/cloud-identities.test.ts',
       'test/system/recovery/drill.test.ts',
       'test/system/recovery/forbidden-isolation.test.ts',
     ],

@@ -6,7 +6,7 @@
 // The variables are never put into the environment of the process, which all clusters share.
 
 import type { Environment } from '../base/secret.ts';
-import type { DestinationSettings } from './configuration.ts';
+import type { Configuration } from './configuration.ts';
 import { type Diagnostics, warnIgnored } from './diagnostics.ts';
 import type { DestinationKind } from './keys/key-definition.ts';
 import { findUnknownVariables, selectSettingVariables } from './keys/variables.ts';
@@ -58,13 +58,14 @@ export function reportUnknownVariables(
 
 /**
  * Warns about cloud credentials in an environment file that have no effect, because no key refers to them.
- * `check` only fails if a destination of that cloud has no credentials of its own.
+ * `check` only fails if a destination of that cloud has no credentials of its own. Otherwise, there is no warning
+ * with "drill.seal_file", because the variables can be meant for the KMS.
  */
 export function reportUnusedVariables(
   byFile: ReadonlyMap<string, Environment>,
   isUsed: (name: string) => boolean,
   kinds: readonly DestinationKind[],
-  destinations: readonly DestinationSettings[],
+  { destinations, values }: Pick<Configuration<DestinationKind>, 'destinations' | 'values'>,
   diagnostics: Diagnostics,
 ): void {
   for (const [path, variables] of byFile) {
@@ -79,7 +80,7 @@ export function reportUnusedVariables(
         ({ kind, settings }) => kind.cloud === cloud && !settings[cloud.credentialsKey],
       );
       if (mightBeNeeded) warnIgnored(diagnostics, message, fix);
-      else diagnostics.warnings.push({ message, fix });
+      else if (!values.drill.seal_file) diagnostics.warnings.push({ message, fix });
     }
   }
 }

@@ -67,6 +67,7 @@ function createEmptyConfiguration({ host: { env } }: CommandContext): ClusterCon
     files: [],
     fingerprint: '',
     cachedSecrets: [],
+    revealEnvironment: () => env,
   };
 }
 

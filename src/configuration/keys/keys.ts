@@ -227,7 +227,10 @@ export const GENERAL_KEYS = {
         protects: true,
       },
     ),
-    allow: defineKey('servers', 'Addresses of the KMS, which the isolated server needs.'),
+    allow: defineKey(
+      'servers',
+      'More addresses that the isolated server can reach, if its `seal` stanza does not show those of the KMS.',
+    ),
     role_id: defineKey('secret', 'Role ID of an AppRole in the snapshot, to check the restored data.'),
     secret_id: defineKey('secret', 'Secret ID of that AppRole.'),
     paths: defineKey('texts', 'Paths that must be readable, such as `secret/data/team/app`.'),

@@ -2,7 +2,8 @@ import { isUtf8 } from 'node:buffer';
 import * as v from 'valibot';
 import { NO_LOG } from '../../base/log.ts';
 import { tryParse } from '../../base/schema.ts';
-import { type Environment, Secret } from '../../base/secret.ts';
+import { Secret } from '../../base/secret.ts';
+import { type AccessKeys, accessKeysIn, type SdkRequest, sendForSdk } from './aws-sdk.ts';
 import {
   type FetchFailure,
   type FetchResult,
@@ -11,7 +12,6 @@ import {
   type SecretStore,
   type StoreContext,
 } from './contract.ts';
-import { requestStore } from './request-store.ts';
 
 /** AWS Secrets Manager. It uses access keys from the environment, or else the identity of the host or pod. */
 export const awsSecretsManager: SecretStore<'id', 'key' | 'region' | 'profile'> = {
@@ -51,23 +51,8 @@ interface Settings {
   readonly accessKeys: AccessKeys | undefined;
 }
 
-interface AccessKeys {
-  readonly accessKeyId: string;
-  readonly secretAccessKey: string;
-  readonly sessionToken?: string;
-}
-
 function regionOfArn(id: string): string | undefined {
   return /^arn:[\w-]+:secretsmanager:([\w-]+):/.exec(id)?.[1];
-}
-
-function accessKeysIn(env: Environment): AccessKeys | undefined {
-  const { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey } = env;
-  if (!accessKeyId || !secretAccessKey) return undefined;
-  // A long-term access key, whose ID begins with "AKIA", has no session token. So ignore AWS_SESSION_TOKEN,
-  // which then belongs to other keys in the operator's shell.
-  const sessionToken = accessKeyId.startsWith('AKIA') ? undefined : env.AWS_SESSION_TOKEN;
-  return { accessKeyId, secretAccessKey, ...(sessionToken && { sessionToken }) };
 }
 
 async function getSecretValue(
@@ -98,32 +83,6 @@ async function getSecretValue(
     if (failure) return failure;
     throw error;
   }
-}
-
-interface SdkRequest {
-  readonly method: string;
-  readonly protocol: string;
-  readonly hostname: string;
-  readonly port?: number;
-  readonly path: string;
-  readonly query?: Readonly<Record<string, string>>;
-  readonly headers: Readonly<Record<string, string>>;
-  readonly body?: string | Uint8Array;
-}
-
-/**
- * Sends a request of the AWS SDK with our own HTTP client. The SDK also uses this to get temporary
- * credentials. The proxy is chosen for each request, because it depends on the URL, which only the SDK knows.
- */
-async function sendForSdk(request: SdkRequest, context: StoreContext, signal: AbortSignal) {
-  const { method, protocol, hostname, port, path, query, headers } = request;
-  const url = new URL(`${protocol}//${hostname}${port ? `:${port}` : ''}${path}`);
-  url.search = new URLSearchParams(query).toString();
-  const body = request.body instanceof Uint8Array ? new TextDecoder().decode(request.body) : request.body;
-  const response = await requestStore({ method, url, headers, body }, context, signal);
-  return {
-    response: { statusCode: response.status, headers: response.headers, body: Buffer.from(response.text) },
-  };
 }
 
 /** Finds the credentials of the profile, pod or instance. */

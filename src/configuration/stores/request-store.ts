@@ -5,6 +5,8 @@ import type { StoreContext } from './contract.ts';
 
 const MAX_RESPONSE_BYTES = 1_048_576;
 
+export type StoreConnection = Pick<StoreContext, 'proxyEnv' | 'caCert'>;
+
 export interface StoreResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
@@ -16,7 +18,7 @@ export interface StoreResponse {
  */
 export async function requestStore(
   request: HttpRequest,
-  { proxyEnv, caCert }: StoreContext,
+  { proxyEnv, caCert }: StoreConnection,
   signal: AbortSignal,
 ): Promise<StoreResponse> {
   // These modules are imported lazily, because every command that reads the configuration loads this file,

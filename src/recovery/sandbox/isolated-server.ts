@@ -5,6 +5,7 @@ import { realpathSync, statSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { isFileSystemError } from '../../base/file-system.ts';
+import { explainConnectionError, toConnectionError } from '../../base/http/connection-error.ts';
 import { isRootProcess, requireTrustedProgram } from '../../base/users/path-owner.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
@@ -12,19 +13,21 @@ import { maskSecrets, reasonOf, SnapshotError } from '../../errors.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
 import {
   apiSocketPath,
+  formatHostPort,
   type HostPort,
   hostPortsOfUrl,
   ISOLATED_SERVER_IP,
   type IsolationOptions,
   spawnIsolated,
-  splitHostPort,
 } from './isolation.ts';
+import { type SealStanza, splitSeals } from './seals/seal-stanzas.ts';
 
 /** The part of the server's configuration that comes from the operator, such as the seal and plugins. */
-interface Stanzas {
+interface ServerSettings {
   readonly text: string;
   /** The addresses that the server has to reach, such as its KMS. */
   readonly targets: readonly HostPort[];
+  readonly variables?: Readonly<Record<string, string>>;
 }
 
 /** The file might be Vault's own configuration, which Vault could no longer read with another owner. */
@@ -33,15 +36,13 @@ const COPY_SEAL_ADVICE =
 
 /**
  * Reads the HCL stanzas for an isolated server from `file`, which is the configuration key "drill.seal_file".
- * The `seal` stanzas are dropped if the snapshot needs no KMS. `allowedAddresses` is the configuration key
- * "drill.allow". If it is not set, the server can only reach the KMS that the stanzas name.
+ * Returns the `seal` stanzas apart from the rest, and none if the snapshot needs no KMS.
  */
 export async function readStanzas(
   file: string | undefined,
-  allowedAddresses: readonly string[] | undefined,
   needsKms: boolean,
   trustedUsers: TrustedUsers,
-): Promise<Stanzas> {
+): Promise<{ readonly seals: readonly SealStanza[]; readonly rest: string }> {
   // No other user may control this file, because the server gets access to every file that the stanzas name.
   const reading = file === undefined ? Promise.resolve('') : readTrustedFile(file, trustedUsers).then(String);
   const fileText = await reading.catch((error: unknown) => {
@@ -55,17 +56,8 @@ export async function readStanzas(
   if (await isRootProcess())
     for (const [, directory = ''] of fileText.matchAll(/^[^#\n]*\bplugin_directory"?\s*=\s*"([^"]+)"/gm))
       await requireTrustedProgram('drill.seal_file: plugin_directory', directory);
-  const text = needsKms ? fileText : fileText.replace(/^\s*seal\b[^}]*\}/gm, '');
-  const targets = allowedAddresses?.map(splitHostPort) ?? findKmsAddresses(text);
-  return { text, targets };
-}
-
-/**
- * Returns the KMS addresses in `seal "transit"` stanzas. Other types of seal do not name their KMS's address.
- */
-function findKmsAddresses(stanzas: string): readonly HostPort[] {
-  const matches = [...stanzas.matchAll(/(?:^|\{)\s*address\s*=\s*"(https?:[^"]+)"/gm)];
-  return matches.flatMap(([, url = '']) => hostPortsOfUrl(url));
+  const { seals, rest } = splitSeals(fileText);
+  return { seals: needsKms ? seals : [], rest };
 }
 
 const MAX_QUOTED_LOG_LENGTH = 500;
@@ -85,7 +77,7 @@ const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = 
   ],
   [
     /error (configuring|parsing) seal/i,
-    'check that the KMS key exists and that the credentials in "drill.seal_file" can use it. ' +
+    'check that the KMS key exists and that this host, or the credentials in "drill.seal_file", can use it. ' +
       'If the key is lost, add --keys FILE with the emergency kit',
   ],
   [
@@ -106,7 +98,7 @@ const MAX_API_SOCKET_PATH_BYTES = 105;
  */
 export async function startIsolatedServer(
   binary: string,
-  { text: stanzas, targets }: Stanzas,
+  { text: stanzas, targets, variables }: ServerSettings,
   { directory, ownCommand }: Pick<IsolationOptions, 'directory' | 'ownCommand'>,
   onFailure: (reason: SnapshotError) => void,
 ): Promise<() => Promise<void>> {
@@ -119,6 +111,7 @@ export async function startIsolatedServer(
   // The server can read every absolute path in the stanzas, such as a CA certificate or the plugin directory.
   const readablePaths = [...stanzas.matchAll(/"(\/[^"]+)"/g)].map(([, path = '']) => path);
   const env = {
+    ...variables,
     // The server unpacks the snapshot in TMPDIR. So TMPDIR is set to `data`, the server's only directory on a
     // disk. All other directories are in memory.
     TMPDIR: `${directory}/data`,
@@ -127,12 +120,24 @@ export async function startIsolatedServer(
     BAO_RAFT_AUTOPILOT_DISABLE: '1',
   };
   const command = [binary, 'server', `-config=${directory}/server.hcl`];
-  const child = spawnIsolated(command, { directory, ownCommand, readablePaths, targets, env });
+  const connectErrors = new Map<string, Error>();
+  const child = spawnIsolated(command, {
+    directory,
+    ownCommand,
+    readablePaths,
+    targets,
+    env,
+    onConnect(target, error) {
+      if (error) connectErrors.set(formatHostPort(target), error);
+      else connectErrors.delete(formatHostPort(target));
+    },
+  });
 
   let logTail = '';
   let isStopping = false;
   const reportFailure = (spawnError?: Error) => {
-    if (!isStopping) onFailure(explainFailure(logTail, spawnError));
+    if (isStopping) return;
+    onFailure(explainNetworkFailure(logTail, targets, connectErrors) ?? explainFailure(logTail, spawnError));
   };
   for (const stream of [child.stdout, child.stderr])
     stream?.setEncoding('utf8').on('data', (output: string) => {
@@ -152,6 +157,38 @@ export async function startIsolatedServer(
     child.kill('SIGKILL');
     await closed;
   };
+}
+
+/** Go's error for a request that found no route, or could not resolve its host. */
+const FAILED_REQUEST = /"(https?:\/\/[^"\s]+)": dial tcp/;
+
+/**
+ * Returns the error for a server that could not reach its KMS, or undefined if it has failed for another reason.
+ * Either the isolation has blocked the address, or this host could not connect to it.
+ */
+function explainNetworkFailure(
+  log: string,
+  targets: readonly HostPort[],
+  connectErrors: ReadonlyMap<string, Error>,
+): SnapshotError | undefined {
+  const [, failure] = /error (?:configuring|parsing) seal(.*)/is.exec(log) ?? [];
+  if (failure === undefined) return undefined;
+  const [, url = ''] = FAILED_REQUEST.exec(failure) ?? [];
+  const [requested] = URL.canParse(url) ? hostPortsOfUrl(url).map(formatHostPort) : [];
+  if (requested !== undefined && !targets.map(formatHostPort).includes(requested))
+    return new SnapshotError('failed', `isolated server: its seal needs ${requested}, which is blocked`, {
+      advice: `if that address belongs to the KMS, add "${requested}" to "drill.allow"`,
+    });
+
+  const [unreachable] = connectErrors;
+  if (!unreachable) return undefined;
+  const [address, error] = unreachable;
+  const { message } = explainConnectionError(toConnectionError(error), '');
+  return new SnapshotError('failed', `isolated server: cannot reach the KMS at ${address}: ${message}`, {
+    advice:
+      'check the address in "drill.seal_file", and that this host can connect to it without a proxy. ' +
+      'If the KMS is lost, add --keys FILE with the emergency kit',
+  });
 }
 
 /**

@@ -9,6 +9,7 @@
 //   data/        the only directory of this host that the server can write to
 //   data/log     a socket that stands in for /dev/log and discards everything
 //   s            a socket that leads to the server's API, with a short name because socket paths are limited
+//   c            a socket from which the server gets short-lived credentials for its KMS
 //   k0, k1, …    a socket for each address that the server can reach, such as its KMS
 //   root/        the mount point of the server's file system
 
@@ -23,6 +24,9 @@ import { RELAY_FLAG, type RelayEndpoint, type RelayRoute, startRelay } from './r
  */
 export const ISOLATED_SERVER_IP = '127.0.0.2';
 const API_ADDRESS = { host: ISOLATED_SERVER_IP, port: 8200 };
+const CREDENTIALS_ADDRESS = { host: ISOLATED_SERVER_IP, port: 8202 };
+/** In the server's network, this URL leads to the socket at `credentialSocketPath`. */
+export const CREDENTIALS_URL = `http://${CREDENTIALS_ADDRESS.host}:${CREDENTIALS_ADDRESS.port}`;
 export const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin';
 
 /** Plugins need these programs and libraries. */
@@ -45,15 +49,21 @@ export interface IsolationOptions {
   readonly targets: readonly HostPort[];
   /** The command that starts this program. It is started again in the server's network, to run the relays. */
   readonly ownCommand: readonly string[];
+  /** Is called after each attempt to connect to a target, with the error if the attempt has failed. */
+  readonly onConnect: (target: HostPort, error: Error | undefined) => void;
 }
 
 export function apiSocketPath(directory: string): string {
   return `${directory}/s`;
 }
 
+export function credentialSocketPath(directory: string): string {
+  return `${directory}/c`;
+}
+
 /** Starts a command in its own namespaces. It is killed when this process ends. */
 export function spawnIsolated(command: readonly string[], options: IsolationOptions): ChildProcess {
-  const { directory, env, readablePaths, targets, ownCommand } = options;
+  const { directory, env, readablePaths, targets, ownCommand, onConnect } = options;
 
   // The server can only reach its targets, such as a KMS, through relays in its own network. So each target's
   // host name resolves to a separate loopback address, where a relay listens. The relay only forwards bytes,
@@ -65,13 +75,16 @@ export function spawnIsolated(command: readonly string[], options: IsolationOpti
   const apiRoute: RelayRoute = [{ path: apiSocketPath(directory) }, API_ADDRESS];
   // The relays run in `directory`. The absolute path could be too long for a socket.
   const syslogRoute: RelayRoute = [{ path: 'data/log' }];
-  const innerRoutes = [apiRoute, syslogRoute];
+  const credentialsRoute: RelayRoute = [CREDENTIALS_ADDRESS, { path: credentialSocketPath(directory) }];
+  const innerRoutes = [syslogRoute, credentialsRoute];
   const outerRelays: Server[] = [];
   for (const [index, { host, port }] of targets.entries()) {
     const socket = { path: `${directory}/k${index}` };
     innerRoutes.push([{ host: innerIpOf(host), port }, socket]);
-    outerRelays.push(startRelay([socket, { host, port }]));
+    outerRelays.push(startRelay([socket, { host, port }], (error) => onConnect({ host, port }, error)));
   }
+  // The API's socket comes last, because the script takes it as the sign that all relays listen.
+  innerRoutes.push(apiRoute);
 
   const innerIps = targets.map(({ host }) => innerIpOf(host));
   const relayCommand = [...ownCommand, RELAY_FLAG, JSON.stringify(innerRoutes)];
@@ -106,7 +119,8 @@ export function spawnIsolated(command: readonly string[], options: IsolationOpti
 
 /**
  * Returns the script that runs first. It sets up the loopback interface of the new network and starts the
- * relays there. Then it runs its first argument, the script for the file system, in a new mount namespace.
+ * relays there. Then it runs its first argument, the script for the file system, in a new mount namespace. A
+ * server with a KMS first waits for the relays, because it exits if it cannot reach its KMS at the start.
  */
 function makeNetworkScript(
   directory: string,
@@ -120,6 +134,7 @@ rm -f s data/log
 ip link set lo up
 ${ipAddresses.map((ip) => `ip address replace ${ip} dev lo`).join('\n')}
 ${relayCommand.map(toShellWord).join(' ')} </dev/null >/dev/null 2>&1 &
+${ipAddresses.length > 0 ? 'until [ -S s ]; do kill -0 $!; sleep 0.02; done' : ''}
 exec unshare --mount sh -c "$1"`;
 }
 
@@ -183,4 +198,8 @@ export function hostPortsOfUrl(url: string): readonly HostPort[] {
 export function splitHostPort(address: string): HostPort {
   const [, host = '', port] = /^\[?(.*?)\]?:(\d+)$/.exec(address) ?? [];
   return { host, port: Number(port) };
+}
+
+export function formatHostPort({ host, port }: HostPort): string {
+  return isIP(host) === 6 ? `[${host}]:${port}` : `${host}:${port}`;
 }

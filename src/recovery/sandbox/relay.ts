@@ -3,6 +3,7 @@
 // other side forwards that socket to a TCP address. The side in the server's network is this program, started
 // again with `--relay`.
 
+import { once } from 'node:events';
 import { connect, createServer, type Server } from 'node:net';
 import { pipeline } from 'node:stream/promises';
 import * as v from 'valibot';
@@ -28,13 +29,23 @@ export function parseRelayRoutes(json: string): readonly RelayRoute[] {
   );
 }
 
-export function startRelay([from, to]: RelayRoute): Server {
+/** Starts one relay after the other. So once the last one listens, all do. */
+export async function startRelaysInOrder(routes: readonly RelayRoute[]): Promise<void> {
+  for (const route of routes) await once(startRelay(route), 'listening');
+}
+
+/** `onConnect` is called after each attempt to connect to `to`, with the error if the attempt has failed. */
+export function startRelay(
+  [from, to]: RelayRoute,
+  onConnect: (error?: Error) => void = () => undefined,
+): Server {
   const listener = createServer({ allowHalfOpen: true }, (client) => {
     if (to === undefined) {
       client.on('error', () => undefined).resume();
       return;
     }
     const target = connect({ ...to, allowHalfOpen: true });
+    once(target, 'connect').then(() => onConnect(), onConnect);
     // Errors are ignored here, because the client notices a broken connection and retries.
     void Promise.allSettled([pipeline(client, target), pipeline(target, client)]);
   });

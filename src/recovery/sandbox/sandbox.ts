@@ -9,6 +9,7 @@
 // - sandbox.ts (this file) provides a server, restores the snapshot into it, and cleans up.
 // - isolated-server.ts configures and starts our own server, and server-directory.ts manages its directory.
 // - isolation.ts builds its namespaces, and relay.ts forwards the few connections that can cross them.
+// - seals/ finds the address of its KMS, and gives it short-lived credentials.
 // - require-isolation.ts checks that an external server is isolated.
 // - shell.ts runs the operator's shell against the server.
 // - replace-records.ts puts an emergency kit into an archive, so that the server needs no KMS.
@@ -28,8 +29,17 @@ import type { Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import type { Snapshot } from '../select/choose.ts';
 import { findBinary, readStanzas, startIsolatedServer } from './isolated-server.ts';
-import { apiSocketPath, type HostPort, hostPortsOfUrl, splitHostPort } from './isolation.ts';
+import {
+  apiSocketPath,
+  credentialSocketPath,
+  formatHostPort,
+  type HostPort,
+  hostPortsOfUrl,
+  splitHostPort,
+} from './isolation.ts';
 import { type ForbiddenAddresses, requireIsolation } from './require-isolation.ts';
+import { credentialVariables, startCredentialService } from './seals/credential-service.ts';
+import { namedKmsAddresses, type PreparedSeals, prepareSeals } from './seals/seals.ts';
 import {
   deletedDirectoryError,
   isDataDeleted,
@@ -130,13 +140,13 @@ async function withOwnServer<Result>(
   work: (empty: EmptyServer) => Promise<Result>,
 ): Promise<Result> {
   const { loaded, host, stateDirectory, print, signal } = recovery;
-  const { seal_file, allow, server: configuredBinary } = loaded.values.drill;
+  const { server: configuredBinary } = loaded.values.drill;
   const binary = findBinary(recovery.binary ?? configuredBinary, product, host.env.PATH);
   // Root must not run a configured binary that another user can change. A binary from `--rehearse` needs no
   // such check, because root has named it on the command line.
   if (host.isRoot && !recovery.binary)
     await requireTrustedProgram('drill.server', configuredBinary ?? binary);
-  const stanzas = await readStanzas(seal_file, allow, needsKms, trustedUsersOf(host));
+  const { identities, ...stanzas } = await prepareStanzas(recovery, needsKms);
   requireSpace(stateDirectory, 'spool_failed', await usableSpaceAt(stateDirectory), COPIES_ON_DISK * bytes);
 
   const directory = await makeServerDirectory(stateDirectory, host);
@@ -151,11 +161,18 @@ async function withOwnServer<Result>(
     serverFailure.abort(deletedDirectoryError(stateDirectory)),
   );
 
+  let stopCredentialService: (() => void) | undefined;
   let stopServer: (() => Promise<void>) | undefined;
   try {
+    stopCredentialService = await startCredentialService(
+      identities,
+      credentialSocketPath(directory),
+      signal,
+      (error) => print(error.message),
+    );
     stopServer = await startIsolatedServer(
       binary,
-      { ...stanzas, text: `${extraConfig}\n${stanzas.text}` },
+      { ...stanzas, text: `${extraConfig}\n${stanzas.text}`, variables: credentialVariables(identities) },
       { directory, ownCommand: host.command },
       (reason) => serverFailure.abort(reason),
     );
@@ -172,9 +189,22 @@ async function withOwnServer<Result>(
     stopWatching();
     releaseDirectory();
     await stopServer?.();
+    stopCredentialService?.();
     connection.close();
     await removeDirectory().catch(() => print(`cannot remove ${directory}`));
   }
+}
+
+/** Returns the operator's stanzas for our own server, with the addresses and the identities that they need. */
+async function prepareStanzas({ loaded, host, signal }: Recovery, needsKms: boolean): Promise<PreparedSeals> {
+  const { seal_file, allow = [] } = loaded.values.drill;
+  const trustedUsers = trustedUsersOf(host);
+  const { seals, rest } = await readStanzas(seal_file, needsKms, trustedUsers);
+  const { text, targets, identities } = needsKms
+    ? await prepareSeals(seals, { env: loaded.revealEnvironment(), trustedUsers, signal })
+    : { text: '', targets: [], identities: [] };
+  const addresses = new Set([...targets, ...allow.map(splitHostPort)].map(formatHostPort));
+  return { text: `${rest}\n${text}`, targets: [...addresses].map(splitHostPort), identities };
 }
 
 /**
@@ -188,8 +218,9 @@ async function withExternalServer<Result>(
   work: (empty: EmptyServer) => Promise<Result>,
 ): Promise<Result> {
   const { loaded, host, stateDirectory, print, signal } = recovery;
-  const { seal_file, allow } = loaded.values.drill;
-  const { targets: allowedAddresses } = await readStanzas(seal_file, allow, needsKms, trustedUsersOf(host));
+  const { seal_file, allow = [] } = loaded.values.drill;
+  const { seals } = await readStanzas(seal_file, needsKms, trustedUsersOf(host));
+  const allowedAddresses = [...seals.flatMap(namedKmsAddresses), ...allow.map(splitHostPort)];
 
   const directory = await makeServerDirectory(stateDirectory, host);
   const connection = connect(url, loaded.values.tls);

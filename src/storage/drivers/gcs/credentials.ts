@@ -82,7 +82,7 @@ const AwsSourceSchema = v.looseObject({
  */
 function clientFromKeyFile(text: string, options: object, google: Google): AuthClient {
   // Do not pass on the library's errors, because they might quote parts of the secret key file.
-  const client = tryOrUndefined(() => createClient(parseJson(text), options, google));
+  const client = tryOrUndefined(() => createGoogleClient(parseJson(text), options, google));
   if (client) return client;
   const message =
     'credentials_file: must be a service account key or a workload identity federation configuration';
@@ -91,7 +91,7 @@ function clientFromKeyFile(text: string, options: object, google: Google): AuthC
   });
 }
 
-function createClient(
+export function createGoogleClient(
   json: unknown,
   options: object,
   { JWT, AwsClient, IdentityPoolClient }: Google,

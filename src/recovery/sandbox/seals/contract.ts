@@ -1,0 +1,48 @@
+import type { Environment } from '../../../base/secret.ts';
+import type { TrustedUsers } from '../../../base/users/trusted-file.ts';
+import type { SealSettings } from './seal-stanzas.ts';
+
+/** How long this process waits for credentials. */
+export const LOGIN_TIMEOUT_MS = 30_000;
+
+export interface SealContext {
+  /** The variables of the process, and those of the cluster's environment files. */
+  readonly env: Environment;
+  readonly trustedUsers: TrustedUsers;
+  readonly signal: AbortSignal;
+}
+
+export interface SealDefinition {
+  /** For each setting of the stanza, the environment variables that can supply it. The first one wins. */
+  readonly variables: Readonly<Record<string, readonly string[]>>;
+  prepare(settings: SealSettings, context: SealContext): Promise<PreparedSeal>;
+}
+
+export interface PreparedSeal {
+  /** The settings that the server gets. They lack those that only `identity` needs. */
+  readonly settings: SealSettings;
+  /** The URL of the KMS, or undefined if the stanza does not show it. */
+  readonly url: string | undefined;
+  /** It is undefined if the server finds its credentials in the stanza. */
+  readonly identity?: CloudIdentity;
+}
+
+/** A source of short-lived credentials, and the way in which the server's SDK asks for them. */
+export interface CloudIdentity {
+  /** The name of the KMS in messages. */
+  readonly kmsName: string;
+  /** What to do if the login fails. */
+  readonly advice: string;
+  /** The path that the server's SDK requests. */
+  readonly path: string;
+  /** Returns the environment variables that make the server's SDK send its request to this URL. */
+  serverVariables(url: URL): Readonly<Record<string, string>>;
+  logIn(signal: AbortSignal): Promise<TemporaryCredentials>;
+}
+
+export interface TemporaryCredentials {
+  /** It is undefined if the credentials come from the environment, which does not say when they expire. */
+  readonly expiresAt: Date | undefined;
+  /** Returns the JSON that the server's SDK expects. It contains the secret. */
+  reveal(): object;
+}

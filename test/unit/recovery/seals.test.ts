@@ -1,0 +1,79 @@
+import { expect, it } from 'vitest';
+import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import type { Environment } from '../../../src/base/secret.ts';
+import { formatHostPort } from '../../../src/recovery/sandbox/isolation.ts';
+import { splitSeals } from '../../../src/recovery/sandbox/seals/seal-stanzas.ts';
+import { prepareSeals } from '../../../src/recovery/sandbox/seals/seals.ts';
+
+function prepare(hcl: string, variables: Environment = {}) {
+  const env = { AWS_EC2_METADATA_DISABLED: 'true', AWS_CONFIG_FILE: '/nonexistent', ...variables };
+  return prepareSeals(splitSeals(hcl).seals, { env, trustedUsers: 'everyone', signal: NEVER_ABORTED });
+}
+
+const BUCKET_REGION = { AWS_REGION: 'eu-west-1' };
+
+it.each<[string, Environment, string]>([
+  ['seal "awskms" { region = "eu-central-1" }', BUCKET_REGION, 'kms.eu-central-1.amazonaws.com:443'],
+  [
+    'seal "awskms" { kms_key_id = "arn:aws-cn:kms:cn-north-1:1:key/a" }',
+    BUCKET_REGION,
+    'kms.cn-north-1.amazonaws.com.cn:443',
+  ],
+  ['seal "awskms" {}', { AWS_DEFAULT_REGION: 'us-gov-west-1' }, 'kms.us-gov-west-1.amazonaws.com:443'],
+  ['seal "awskms" {}', { AWS_USE_FIPS_ENDPOINT: 'true' }, 'kms-fips.us-east-1.amazonaws.com:443'],
+  [
+    'seal "awskms" { endpoint = "vpce-1.example.com" }',
+    { AWS_KMS_ENDPOINT: 'http://other' },
+    'vpce-1.example.com:443',
+  ],
+  ['seal "awskms" {}', { AWS_KMS_ENDPOINT: 'http://[::1]:4566' }, '[::1]:4566'],
+  ['', { VAULT_SEAL_TYPE: 'awskms', ...BUCKET_REGION }, 'kms.eu-west-1.amazonaws.com:443'],
+  ['seal "gcpckms" {}', {}, 'cloudkms.googleapis.com:443'],
+  ['seal "azurekeyvault" {}', { VAULT_AZUREKEYVAULT_VAULT_NAME: 'acme' }, 'acme.vault.azure.net:443'],
+  ['seal "azurekeyvault" { vault_name = "a" environment = "AzureChinaCloud" }', {}, 'a.vault.azure.cn:443'],
+  [
+    'seal "azurekeyvault" { vault_name = "a" resource = "managedhsm.azure.net" }',
+    {},
+    'a.managedhsm.azure.net:443',
+  ],
+  ['seal "transit" {\n# address = "http://old" }\naddress = "https://kms:8200" // new\n}', {}, 'kms:8200'],
+])('derives the address of the KMS from %j and %j', async (hcl, env, address) => {
+  expect((await prepare(hcl, env)).targets.map(formatHostPort)).toEqual([address]);
+});
+
+it.each([
+  'seal "awskms" { shared_creds_filename = "/private" web_identity_token_file = "/private" role_arn = "private" }',
+  'seal "gcpckms" { credentials = "/private" }',
+  'seal "azurekeyvault" { client_secret = "private}" }',
+  'seal "transit" {}',
+])('keeps what the login needs from the server: %s', async (hcl) => {
+  const names = [
+    'AWS_SECRET_ACCESS_KEY',
+    'GOOGLE_CREDENTIALS',
+    'AZURE_CLIENT_SECRET',
+    'VAULT_TOKEN',
+    'VAULT_ADDR',
+  ];
+  const { text } = await prepare(hcl, Object.fromEntries(names.map((name) => [name, 'private'])));
+  expect(text).not.toContain('private');
+});
+
+it('leaves access keys in the stanza to the server', async () => {
+  const { text, identities } = await prepare('seal "awskms" { access_key = "id" secret_key = "a\\"b//c" }');
+  expect(text).toContain('access_key = "id" secret_key = "a\\"b//c"');
+  expect(identities).toEqual([]);
+});
+
+it('keeps other stanzas, and settings that are not strings', async () => {
+  const body = '\n  disabled = true\n  ca = <<EOT\nab//cd#\nEOT\n';
+  const hcl = `plugin_directory = "/plugins" /* seal "old" {} */\nseal "kmip" {${body}}`;
+  expect(splitSeals(hcl).rest.trim()).toBe('plugin_directory = "/plugins"');
+  expect((await prepare(hcl)).text).toContain(body);
+});
+
+it.each([
+  ['seal "awskms" { endpoint = "https://a b" }', 'seal "awskms": invalid URL of the KMS'],
+  ['seal "azurekeyvault" { environment = "Mars" }', 'unknown environment Mars'],
+])('refuses %s', async (hcl, message) => {
+  await expect(prepare(hcl)).rejects.toThrow(message);
+});

@@ -263,6 +263,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
       'src/recovery/drill',
       'src/recovery/sandbox',
       'src/snapshot/barrier/emergency-kit.ts',
+      'test/system/recovery/fake-clouds.ts',
       ...RECOVERY_FIXTURES,
     ],
   },

@@ -160,6 +160,17 @@ describe('AWS KMS', () => {
       expect(output).not.toContain(secret);
   });
 
+  it('reports once that it cannot renew the credentials', async () => {
+    let requests = 0;
+    const agent = await serve(async (_, response) => {
+      if (++requests > 1) return response.writeHead(403).end();
+      return response.end(await (await fetch(`${clouds.metadataUrl}/expiring`)).text());
+    });
+    onTestFinished(() => agent.close());
+    const { output } = await run({ stanza, env: { AWS_CONTAINER_CREDENTIALS_FULL_URI: agent.address } });
+    expect(output.match(/no credentials for AWS KMS/g), output).toHaveLength(1);
+  });
+
   it('says so if the host has no credentials', async () => {
     const { output } = await run({ stanza });
     expect(output).toContain('no credentials for AWS KMS: Could not load credentials from any providers');
@@ -212,6 +223,12 @@ describe('Google Cloud KMS', () => {
   ])("drills on a stand-in for Google's KMS with the token %s", async (token, host) => {
     const result = await run(host);
     expect(result, result.output).toMatchObject({ ...RESTORED, credentials: [token] });
+  });
+
+  it('does not quote an invalid key file', async () => {
+    const { output } = await run({ stanza, env: { GOOGLE_CREDENTIALS: 'key' }, files: { key: '{private' } });
+    expect(output).toContain('no credentials for Google Cloud KMS: key: must be a service account key');
+    expect(output).not.toContain('{private');
   });
 });
 

@@ -37,14 +37,18 @@ export async function startCredentialService(
     return credentials;
   };
 
+  let isFailing = false;
   const service = createServer(async ({ url = '' }, response) => {
     const identity = identities.find(({ path }) => path === url.split('?')[0]);
     if (!identity) return void response.writeHead(404).end();
     try {
       const body = JSON.stringify((await currentCredentials(identity)).reveal());
+      isFailing = false;
       response.writeHead(200, { 'Content-Type': 'application/json' }).end(body);
     } catch (error) {
-      if (!stopped.signal.aborted) onRenewalFailure(toLoginError(error, identity));
+      // The server retries, so only report the first of several failures in a row.
+      if (!isFailing && !stopped.signal.aborted) onRenewalFailure(toLoginError(error, identity));
+      isFailing = true;
       response.writeHead(503).end();
     }
   });

@@ -8,6 +8,8 @@ metadata:
 spec:
   # Without "Delete", the bucket stays if this resource is removed.
   managementPolicies: [Observe, Create, Update, LateInitialize]
+  # The chart reads the bucket's name and region from this Secret, so its pods wait until the bucket exists.
+  writeConnectionSecretToRef: { name: vault-snapshots-bucket }
   forProvider:
     region: eu-central-1
     objectLockEnabled: true

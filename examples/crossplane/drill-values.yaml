@@ -12,10 +12,11 @@ drill:
       region     = "eu-central-1"
       kms_key_id = "1234abcd-12ab-34cd-56ef-1234567890ab"
     }
+extraSecretEnvironmentVars:
+  - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET, secretName: vault-snapshots-bucket, secretKey: id }
+  - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_REGION, secretName: vault-snapshots-bucket, secretKey: region }
 config:
   aws_storage:
-    s3_bucket: acme-vault-snapshots
-    s3_region: eu-central-1
     s3_key_prefix: vault/prod
   drill:
     # The drill must not reach this database. That proves that the network policy is enforced.

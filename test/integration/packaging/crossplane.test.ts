@@ -46,7 +46,11 @@ const USE_BUCKET_KEY = {
 
 describe('the Crossplane example', () => {
   it('only refers to its own resources, which are in one namespace and one region', () => {
-    const references = [...JSON.stringify(MANAGED_RESOURCES).matchAll(/"(\w+Ref)":\{"name":"([^"]+)"/g)];
+    const references = [
+      ...JSON.stringify(MANAGED_RESOURCES.map(({ spec }) => spec.forProvider)).matchAll(
+        /"(\w+Ref)":\{"name":"([^"]+)"/g,
+      ),
+    ];
     expect(references).toHaveLength(10);
     for (const [, field = '', name] of references) findResource(REFERENCED_KINDS[field] ?? field, name);
     for (const { kind, metadata, spec } of MANAGED_RESOURCES) {

@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { expect } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import { loadValid } from '../../support/configuration/load-files.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
@@ -18,6 +19,28 @@ export interface RenderedObject {
   readonly kind: string;
   readonly metadata: { readonly name: string; readonly annotations?: Readonly<Record<string, string>> };
   readonly stringData?: Readonly<Record<string, string>>;
+  readonly spec?: {
+    readonly template?: PodTemplate;
+    readonly jobTemplate?: { readonly spec: { readonly template: PodTemplate } };
+  };
+}
+
+interface PodTemplate {
+  readonly spec: { readonly containers: readonly [{ readonly env?: readonly Variable[] }] };
+}
+
+interface Variable {
+  readonly name: string;
+  readonly value?: string;
+  readonly valueFrom?: { readonly secretKeyRef: { readonly name: string; readonly key: string } };
+}
+
+interface CrossplaneBucket {
+  readonly metadata: { readonly name: string };
+  readonly spec: {
+    readonly writeConnectionSecretToRef: { readonly name: string };
+    readonly forProvider: { readonly region: string };
+  };
 }
 
 export function readExample(path: string): string {
@@ -46,5 +69,24 @@ export async function renderRelease(name: string, values: unknown): Promise<read
 /** Loads the configuration that the pod of a release would get. It throws if that is invalid. */
 export async function loadRenderedConfiguration(objects: readonly RenderedObject[]) {
   const text = objects.find(({ kind }) => kind === 'Secret')?.stringData?.['snapshot.json'] ?? '';
-  return await loadValid({ 'snapshot.json': text }, { env: { PING_ADDRESS: 'https://ping.test/1' } });
+  const env: Record<string, string> = {};
+  for (const { spec } of objects) {
+    const template = spec?.template ?? spec?.jobTemplate?.spec.template;
+    for (const { name, value, valueFrom } of template?.spec.containers[0].env ?? []) {
+      const secret = valueFrom?.secretKeyRef;
+      env[name] = value ?? readSecret(secret?.name, secret?.key) ?? expect.fail(`${name} has no value`);
+    }
+  }
+  return await loadValid({ 'snapshot.json': text }, { env });
+}
+
+/** Returns a value from the Secrets that the examples expect in the Kubernetes cluster. */
+function readSecret(name = '', key = ''): string | undefined {
+  const [{ metadata, spec } = expect.fail()] = parseExample<CrossplaneBucket>('crossplane/bucket.yaml');
+  const secrets: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+    // Crossplane's provider writes these keys for a bucket.
+    [spec.writeConnectionSecretToRef.name]: { id: metadata.name, region: spec.forProvider.region },
+    'vault-snapshotd-watch': { 'ping-address': 'https://ping.test/1' },
+  };
+  return secrets[name]?.[key];
 }

@@ -153,6 +153,9 @@ resource "vault_policy" "snapshots" {
     path "sys/storage/raft/snapshot" {
       capabilities = ["read"]
     }
+    path "auth/approle/role/vault-snapshotd/secret-id/lookup" {
+      capabilities = ["update"]
+    }
     path "secret/data/check_timestamp*" {
       capabilities = ["create", "update", "read"]
     }

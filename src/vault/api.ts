@@ -101,7 +101,13 @@ export interface Login {
 const LEASE_FIELDS = { lease_duration: SecondsSchema, renewable: v.boolean() };
 
 /** If Vault requires MFA, `client_token` is empty. */
-const LoginResponse = v.object({ auth: v.object({ client_token: v.string(), ...LEASE_FIELDS }) });
+const LoginResponse = v.object({
+  auth: v.object({
+    client_token: v.string(),
+    metadata: v.nullish(v.object({ role_name: v.optional(v.string()) })),
+    ...LEASE_FIELDS,
+  }),
+});
 
 export function logIn({ command, mount, username = '', body }: Login) {
   const mountPoint = encodePath(mount);
@@ -121,6 +127,9 @@ const TokenLookupResponse = v.object({
     creation_ttl: v.optional(SecondsSchema, 0),
     /** When the token was created, in seconds since 1970. */
     creation_time: v.optional(SecondsSchema, 0),
+    explicit_max_ttl: v.optional(SecondsSchema, 0),
+    /** The endpoint that has created the token, such as `auth/token/create` or `auth/approle/login`. */
+    path: v.optional(v.string(), ''),
     period: v.optional(SecondsSchema, 0),
     renewable: v.optional(v.boolean(), false),
   }),
@@ -130,7 +139,10 @@ export function lookUpOwnToken() {
   return defineCommand(TokenLookupResponse, (vault) => vault.tokenLookupSelf());
 }
 
-const TokenRenewalResponse = v.object({ auth: v.object(LEASE_FIELDS) });
+const TokenRenewalResponse = v.object({
+  auth: v.object(LEASE_FIELDS),
+  warnings: v.nullish(v.array(v.string()), []),
+});
 
 export function renewOwnToken(seconds: number) {
   return defineCommand(TokenRenewalResponse, (vault) => vault.tokenRenewSelf({ increment: `${seconds}s` }));
@@ -170,6 +182,28 @@ export function capabilities(path: string): Command<readonly string[]> {
   );
   return defineCommand(CapabilitiesResponse, (vault) =>
     vault.write('sys/capabilities-self', { paths: [path] }),
+  );
+}
+
+const TimestampSchema = v.pipe(v.string(), v.isoTimestamp());
+
+/** The response is empty if Vault does not know the secret ID. */
+const SecretIdLookupResponse = v.object({
+  data: v.nullish(
+    v.object({
+      creation_time: TimestampSchema,
+      expiration_time: TimestampSchema,
+      /** Each login changes this time if the uses are limited. */
+      last_updated_time: TimestampSchema,
+      /** How many logins are left, or 0 if they are unlimited. */
+      secret_id_num_uses: v.pipe(v.number(), v.safeInteger()),
+    }),
+  ),
+});
+
+export function lookUpSecretId(path: string, secretId: string) {
+  return defineCommand(SecretIdLookupResponse, (vault) =>
+    vault.write(encodePath(path), { secret_id: secretId }),
   );
 }
 

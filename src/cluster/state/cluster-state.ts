@@ -15,6 +15,7 @@ import { CatalogMemorySchema } from '../../catalog/memory.ts';
 import { type Fault, toFault } from '../../errors.ts';
 import { StoredSnapshotSchema } from '../../snapshot/stored-snapshot.ts';
 import { type LastDrill, LastDrillSchema } from '../../storage/snapshots/markers.ts';
+import { CredentialStateSchema } from '../../vault/auth/expiry.ts';
 
 /** A time in UTC, like `2026-01-02T03:04:05.678Z`. Comparing these strings compares the times. */
 export type Time = string;
@@ -230,6 +231,8 @@ export const ClusterStateSchema = v.object({
   ),
   /** Why this standby cannot use the signing key or the public keys of the setting `encrypt`. */
   key_failure: v.optional(FailureSchema),
+  /** When the credentials for Vault will stop working, as far as that is known. */
+  credentials: v.optional(v.array(CredentialStateSchema)),
   vault: VaultStateSchema,
   destinations: v.array(DestinationStateSchema),
   /** The jobs that have run at least once, by name. */

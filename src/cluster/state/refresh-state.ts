@@ -30,6 +30,8 @@ import { applyListing, withoutFutureTimes, withoutListing } from './record.ts';
 const MAX_LISTING_AGE_MS = 15 * MINUTE_MS;
 /** A standby lists shared destinations more often, because nothing else tests its credentials. */
 const MAX_STANDBY_LISTING_AGE_MS = 5 * MINUTE_MS;
+/** Short, because a snapshot that is due waits for the refresh. */
+const CREDENTIALS_TIMEOUT_MS = 5_000;
 
 /** A cluster without a configured name uses this name until Vault has reported the cluster's real name. */
 const DEFAULT_CLUSTER_NAME = 'vault';
@@ -77,11 +79,12 @@ export async function refreshState(
     await repeatAnnouncement(cluster, base, signal);
   }
 
-  const listed = await Promise.all(
-    destinations.map((destination) => refreshDestination(cluster, destination, state, signal)),
-  );
+  const [listed, credentials] = await Promise.all([
+    Promise.all(destinations.map((destination) => refreshDestination(cluster, destination, state, signal))),
+    cluster.vault?.checkCredentials(base.credentials ?? [], signal, CREDENTIALS_TIMEOUT_MS),
+  ]);
   const key_failure = await checkKeys(cluster, state, signal);
-  state = { ...state, leader_tried_at: undefined, destinations: listed, key_failure };
+  state = { ...state, leader_tried_at: undefined, destinations: listed, key_failure, credentials };
   // Only the leader writes the canary, and a new leader reports its own failures.
   if (role === 'standby' || !cluster.canary) state = { ...state, canary_failures: undefined };
   if (role === 'standby') state = await askLeader(cluster, base, state, signal);

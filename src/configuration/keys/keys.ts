@@ -44,6 +44,7 @@ export const AUTH_METHOD_RULES = {
 const AuthOptionsSchema = v.strictObject({
   // AppRole:
   wrapped: OPTIONAL_FLAG,
+  unlimited_uses: OPTIONAL_FLAG,
   // Kubernetes:
   jwt_path: OPTIONAL_TEXT,
   // AWS:
@@ -111,8 +112,8 @@ export const GENERAL_KEYS = {
   vault_auth_path: defineKey('mount', 'Mount path of the auth method. Default: its name.'),
   vault_auth_options: defineKey(
     AuthOptionsSchema,
-    'Options of the auth method. approle: `wrapped`. k8s: `jwt_path`. aws: `region`, `server_id`. ' +
-      'gcp: `service_account`. azure: `resource`, `client_id`, and login parameters such as `vm_name`.',
+    'Options of the auth method. approle: `wrapped`, `unlimited_uses`. k8s: `jwt_path`. ' +
+      'aws: `region`, `server_id`. gcp: `service_account`. azure: `resource`, `client_id`, and login parameters such as `vm_name`.',
   ),
 
   frequency: defineKey('frequency', 'Snapshot interval, or a cron expression.', {

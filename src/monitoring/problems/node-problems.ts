@@ -1,10 +1,12 @@
 import { formatDuration, formatTime, MINUTE_MS } from '../../base/units.ts';
-import type { ClusterState } from '../../cluster/state/cluster-state.ts';
+import { type ClusterState, toFailure } from '../../cluster/state/cluster-state.ts';
+import { CREDENTIAL_NAMES, needsAttention, toCredentialError } from '../../vault/auth/expiry.ts';
 import { withRetrySteps } from './fix.ts';
 import { draftProblem, type ProblemDraft } from './problem.ts';
 
 export function* checkNode(state: ClusterState): Generator<ProblemDraft> {
   yield* checkToken(state);
+  yield* checkCredentials(state);
   yield* checkKeys(state);
   yield* checkClock(state);
 }
@@ -21,6 +23,18 @@ function* checkToken(state: ClusterState): Generator<ProblemDraft> {
     // A standby that cannot log in is reported, because it can become the leader at any time. The leader
     // needs no such problem, because its failed snapshots already show the cause.
     yield draftProblem('token', failure, { prefix: `${node} cannot log in to Vault: ` });
+  }
+}
+
+/** This uses the time of the last check, because a credential might have been replaced since then. */
+function* checkCredentials(state: ClusterState): Generator<ProblemDraft> {
+  const checkedAt = new Date(state.at);
+  for (const credential of state.credentials ?? []) {
+    const { kind, warn_at = state.at } = credential;
+    if (!needsAttention(credential, checkedAt)) continue;
+    const failure = toFailure(toCredentialError(credential, checkedAt), new Date(warn_at));
+    const prefix = `${CREDENTIAL_NAMES[kind]} on ${state.node} `;
+    yield draftProblem(kind, withRetrySteps(failure, state), { prefix });
   }
 }
 

@@ -2,10 +2,12 @@
 // can find the same problem, but the operator should get one alert.
 //
 // - Each node reports the problems that only it can see, such as its clock, its token or its local disk.
+//   About a credential that still works, the leader goes first, because the nodes often share it.
 // - The leader's daemon reports the problems of the cluster, because it sees their cause. So does a watcher,
 //   which monitors the destinations from another host.
 // - The standbys only report the problems of the cluster if the leader's daemon seems to have stopped.
 
+import { DAY_MS } from '../../base/units.ts';
 import { isOverdue, lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState, DestinationState, Time } from '../../cluster/state/cluster-state.ts';
 import type { Problem } from './problem.ts';
@@ -14,7 +16,26 @@ import { rulesOfTopic } from './topics.ts';
 export function isReporter(state: ClusterState, problem: Problem, now: Date): boolean {
   const isOnlyVaultDown = problem.topic === 'vault' && problem.level === 'attention';
   if (isOnlyVaultDown) return reportsVaultOutage(state);
+  if (letsLeaderWarnFirst(state, problem, now)) return false;
   return isNodeProblem(state, problem) || reportsForCluster(state, now);
+}
+
+/**
+ * Whether a standby still holds back its alert about a credential. It cannot know whether the leader has the
+ * same one. If so, the operator can replace it on all nodes after a single alert. The standby waits for half
+ * of the time that is left, or for a day if no end is known.
+ */
+function letsLeaderWarnFirst(
+  { role, vault, credentials }: ClusterState,
+  { topic, since }: Problem,
+  now: Date,
+): boolean {
+  const credential = credentials?.find(({ kind }) => kind === topic);
+  if (role !== 'standby' || !credential || vault.token_failure) return false;
+  const sinceMs = Date.parse(since);
+  const hasDeadline = credential.status !== 'last use' && credential.expires_at !== undefined;
+  const waitMs = hasDeadline ? (Date.parse(credential.expires_at) - sinceMs) / 2 : DAY_MS;
+  return now.getTime() < sinceMs + waitMs;
 }
 
 /**

@@ -42,6 +42,7 @@ const TOPICS = {
   alias: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   canary: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   cleanup: { reportedBy: 'each node', resolvedBy: 'cleanup job', delayMs: HOUR_MS, guide: CAN_WAIT },
+  client_certificate: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
   clock: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
   clone: {
     reportedBy: 'one node',
@@ -79,6 +80,8 @@ const TOPICS = {
     guide: 'a-snapshot-is-not-protected',
   },
   retention: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: HOUR_MS, guide: CAN_WAIT },
+  // A rotation can destroy the old secret ID a moment before it delivers the new one.
+  secret_id: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   secret_store: {
     reportedBy: 'each node',
     resolvedBy: 'Vault check',

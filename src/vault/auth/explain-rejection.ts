@@ -2,8 +2,8 @@ import { isSystemdCredential } from '../../configuration/local-secrets.ts';
 import { authMethodOf, type LoginSettings } from '../../configuration/login.ts';
 import type { SnapshotError } from '../../errors.ts';
 
-const RESTART_ADVICE = 'If you replace a systemd credential, run "systemctl restart vault-snapshotd"';
-const UNLOCK_ADVICE =
+export const RESTART_ADVICE = 'If you replace a systemd credential, run "systemctl restart vault-snapshotd"';
+export const UNLOCK_ADVICE =
   'If valid credentials get status 403, unlock the role (docs/troubleshooting.md#create-a-new-secret_id)';
 
 /**

@@ -34,6 +34,27 @@ export interface TokenInfo {
   /** How much of the token's lifetime was left when Vault responded. */
   readonly remainingMs: number;
   readonly isRenewable: boolean;
+  /** Only a token from our own AppRole login has this. */
+  readonly appRole?: AppRoleLogin | undefined;
+  /** Only a configured token has this, and only if it could look itself up. */
+  readonly creation?: TokenCreation;
+}
+
+export interface AppRoleLogin {
+  readonly mount: string;
+  /** The configuration only has the role's ID. Vault reveals its name in the metadata of the token. */
+  readonly roleName: string;
+  readonly roleId: Secret;
+  readonly secretId: Secret;
+}
+
+interface TokenCreation {
+  readonly atMs: number;
+  readonly ttlMs: number;
+  /** Whether the token is from a login of another program, and not from `vault token create`. */
+  readonly isByLogin: boolean;
+  /** When the token reaches its `explicit_max_ttl`, if it has one. */
+  readonly explicitEndMs: number | undefined;
 }
 
 /** Builds the login request. It reads the current credentials, or requests them from the cloud provider. */
@@ -93,7 +114,18 @@ export async function authenticate(
     throw vaultError('vault_login_failed', reason, { path: `auth/${request.mount}/login`, advice });
   }
   const ttlMs = auth.lease_duration * 1000;
-  return { token: new Secret(token), isFromLogin: true, ttlMs, remainingMs: ttlMs, isRenewable };
+  const appRole = toAppRoleLogin(request, auth.metadata?.role_name);
+  return { token: new Secret(token), isFromLogin: true, ttlMs, remainingMs: ttlMs, isRenewable, appRole };
+}
+
+function toAppRoleLogin({ command, mount, body }: api.Login, roleName?: string): AppRoleLogin | undefined {
+  if (command !== 'approleLogin' || !roleName) return undefined;
+  return {
+    mount,
+    roleName,
+    roleId: new Secret(String(body.role_id)),
+    secretId: new Secret(String(body.secret_id)),
+  };
 }
 
 /**
@@ -129,10 +161,17 @@ async function lookUpConfiguredToken(
   // Ignore a denied lookup. Without the "default" policy, a token cannot look itself up, but might still be
   // able to read snapshots.
   const data = (await ignoreCodes(call, 'vault_denied'))?.data;
-  if (data === undefined || data.ttl === 0) return { ...UNKNOWN_LIFETIME, token };
+  if (data === undefined) return { ...UNKNOWN_LIFETIME, token };
+  const creation = {
+    atMs: data.creation_time * 1000,
+    ttlMs: data.creation_ttl * 1000,
+    isByLogin: /\/login(\/|$)/.test(data.path),
+    explicitEndMs: data.explicit_max_ttl ? (data.creation_time + data.explicit_max_ttl) * 1000 : undefined,
+  };
+  if (data.ttl === 0) return { ...UNKNOWN_LIFETIME, token, creation };
   const remainingMs = data.ttl * 1000;
   const ttlMs = Math.max(remainingMs, (data.period || data.creation_ttl) * 1000);
-  return { token, isFromLogin: false, ttlMs, remainingMs, isRenewable: data.renewable };
+  return { token, isFromLogin: false, ttlMs, remainingMs, isRenewable: data.renewable, creation };
 }
 
 const USED_UP_ADVICE =

@@ -7,6 +7,7 @@
 // - `login.ts` performs a single login, and `auth-methods.ts` builds its request.
 // - `explain-denial.ts` finds out why Vault has denied a request.
 // - `explain-rejection.ts` says how to recover from a rejected login.
+// - `credential-monitor.ts` finds out when the credentials will stop working, and `expiry.ts` when to warn.
 
 import { createHash } from 'node:crypto';
 import { retryDelayMs } from '../../base/async/retry.ts';
@@ -47,7 +48,9 @@ export interface SessionDeps extends LoginDeps {
   findServer(signal: AbortSignal): Promise<Server>;
 }
 
-interface ActiveToken extends TokenInfo {
+export interface ActiveToken extends TokenInfo {
+  /** When the session got the token, on the monotonic clock. */
+  readonly obtainedAtMs: number;
   /** When the token expires, on the monotonic clock. */
   readonly expiresAtMs: number;
 }
@@ -123,6 +126,11 @@ export class Session {
     this.#deps = deps;
   }
 
+  /** The current token. Reading it causes no login. */
+  get activeToken(): ActiveToken | undefined {
+    return this.#active;
+  }
+
   /** Undefined if there is no token, or if the token does not expire. */
   get expiresAt(): Date | undefined {
     const { clock } = this.#deps;
@@ -181,7 +189,7 @@ export class Session {
         ask: (call) => server.call({ ...call, token }, signal),
         run: (command) => server.run({ ...command, token }, signal),
       });
-    const active = await this.#getValidToken(signal);
+    const active = await this.getValidToken(signal);
     try {
       const result = await workWith(active);
       if (hasCode(this.#problem?.error, ...OUTAGE_CODES)) this.#setProblem(undefined);
@@ -192,6 +200,27 @@ export class Session {
         throw await explainDenial(error, active, server, signal);
       return await workWith(await this.#replace(active, signal));
     }
+  }
+
+  /**
+   * Returns how long renewals can keep the token alive, or undefined if that is at least `horizonMs`. No lookup
+   * shows the maximum TTL of a token. So this asks for a long renewal, sees whether Vault caps it, and then
+   * sets the usual TTL again.
+   */
+  async measureRemainingLife(
+    active: ActiveToken,
+    horizonMs: number,
+    signal: AbortSignal,
+  ): Promise<number | undefined> {
+    if (active.expiresAtMs - this.#deps.clock.monotonicMs() >= horizonMs) return undefined;
+    const server = await this.#deps.findServer(signal);
+    // The signal must not cancel these requests, because the token would keep the long TTL.
+    const renewal = { ...api.renewOwnToken(horizonMs / 1000), token: active.token };
+    const { auth, warnings } = await server.run(renewal, NEVER_ABORTED);
+    await this.#renew(active, NEVER_ABORTED);
+    // Only the warning tells a cap from the period of a periodic token, which also gets less than it asks for.
+    const isCapped = warnings.some((warning) => /^TTL of .* exceeded the effective max_ttl/.test(warning));
+    return isCapped ? auth.lease_duration * 1000 : undefined;
   }
 
   /**
@@ -207,7 +236,7 @@ export class Session {
       await Promise.allSettled([this.#maintenance, login]);
       const active = this.#active;
       this.#active = undefined;
-      if (active) await this.#revoke(active, signal);
+      if (active) await this.revoke(active, signal);
     });
   }
 
@@ -215,7 +244,7 @@ export class Session {
    * Returns the current token. Gets a new token first if there is no token yet, if a token from a login is
    * about to expire, or if the source of a configured token has changed.
    */
-  async #getValidToken(signal: AbortSignal): Promise<ActiveToken> {
+  async getValidToken(signal: AbortSignal): Promise<ActiveToken> {
     const active = this.#active;
     if (active === undefined) return await this.#login(signal);
     const isOutdated = active.isFromLogin
@@ -264,7 +293,7 @@ export class Session {
   async #replace(oldToken: ActiveToken, signal: AbortSignal): Promise<ActiveToken> {
     if (this.#active !== undefined && this.#active.token !== oldToken.token) return this.#active;
     const replacement = await this.#login(signal);
-    await this.#revoke(oldToken, signal);
+    await this.revoke(oldToken, signal);
     return replacement;
   }
 
@@ -294,7 +323,8 @@ export class Session {
     try {
       const token = await authenticate(server, request, signal);
       this.#backoff = undefined;
-      this.#active = { ...token, expiresAtMs: clock.monotonicMs() + token.remainingMs };
+      const obtainedAtMs = clock.monotonicMs();
+      this.#active = { ...token, obtainedAtMs, expiresAtMs: obtainedAtMs + token.remainingMs };
       const fields = { event: 'vault_login', method: authMethodOf(settings), life_ms: token.ttlMs };
       log.debug(fields, 'logged in to Vault');
       this.#setProblem(undefined);
@@ -351,23 +381,19 @@ export class Session {
 
   /** Renews or replaces the token if that is due. Resolves with the time until the next check. */
   async #renewIfDue(signal: AbortSignal): Promise<number> {
-    const active = await this.#getValidToken(signal);
+    const active = await this.getValidToken(signal);
     const { ttlMs, isFromLogin, isRenewable, expiresAtMs } = active;
-    if (ttlMs === 0) return CHECK_INTERVAL_MS;
+    // Nothing can be done here about a configured token that cannot be renewed. `CredentialMonitor` reports it.
+    if (ttlMs === 0 || (!isFromLogin && !isRenewable)) return CHECK_INTERVAL_MS;
 
     // A token is renewed when a third of its lifetime is left. A token from a login that cannot be renewed is
     // used until a tenth is left, and then replaced by a new login.
-    const needsNewLogin = isFromLogin && !isRenewable;
-    const dueAtMs = expiresAtMs - ttlMs / (needsNewLogin ? 10 : 3);
+    const dueAtMs = expiresAtMs - ttlMs / (isRenewable ? 3 : 10);
     const waitMs = dueAtMs - this.#deps.clock.monotonicMs();
     if (waitMs > 0) return Math.min(waitMs, CHECK_INTERVAL_MS);
 
     if (isRenewable) await this.#renew(active, signal);
-    else if (isFromLogin) await this.#replace(active, signal);
-    else
-      throw vaultError('vault_denied', 'the token cannot be renewed', {
-        advice: 'replace it with a new token',
-      });
+    else await this.#replace(active, signal);
     return PAUSE_AFTER_RENEWAL_MS;
   }
 
@@ -398,7 +424,7 @@ export class Session {
   }
 
   /** Revokes a token from a login. Errors are ignored, because the token will expire anyway. */
-  async #revoke({ isFromLogin, token }: ActiveToken, signal: AbortSignal): Promise<void> {
+  async revoke({ isFromLogin, token }: TokenInfo, signal: AbortSignal): Promise<void> {
     if (!isFromLogin) return;
     const { findServer } = this.#deps;
     const revocation = { ...api.revokeOwnToken(), token, timeoutMs: CLOSE_TIMEOUT_MS };

@@ -1,3 +1,4 @@
+import { X509Certificate } from 'node:crypto';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls';
@@ -36,6 +37,16 @@ export async function loadSecureContext({
       throw tlsFileError('client_cert', `cannot be used with client_key: ${reasonOf(error)}`, error);
     }
   });
+}
+
+/** Reads the first certificate in `tls.client_cert`, which is the client's own. */
+export async function readClientCertificate(path: string): Promise<X509Certificate> {
+  const pem = await readPem('client_cert', path);
+  try {
+    return new X509Certificate(pem);
+  } catch (error) {
+    throw tlsFileError('client_cert', `${path} is not a certificate: ${reasonOf(error)}`, error);
+  }
 }
 
 /**

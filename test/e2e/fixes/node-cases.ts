@@ -3,7 +3,7 @@
 
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { MINUTE_MS } from '../../../src/base/units.ts';
+import { DAY_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { load } from '../../../src/configuration/load.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { createSigningKey } from '../../support/catalog/program-host.ts';
@@ -12,7 +12,8 @@ import { closeConnection, respondWith } from '../../support/fakes/web-receiver.t
 import { Authority } from '../../support/helpers/certificates.ts';
 import { freePorts } from '../../support/helpers/ports.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { createToken } from '../../support/servers/vault/vault-data.ts';
+import { readRepositoryFile } from '../../support/repository/root.ts';
+import { appRole, createToken } from '../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 import type { FixCases } from './fix-case.ts';
 import type { Fixture } from './fixture.ts';
@@ -159,6 +160,52 @@ export const TOKEN: FixCases = [
         message: 'cannot log in to Vault',
         steps: { 'check the credentials': () => writeFile(file, secretId) },
       };
+    },
+  },
+];
+
+export const SECRET_ID: FixCases = [
+  {
+    name: 'about a destroyed secret ID whose token still works',
+    isQuick: true,
+    async cause(fixture) {
+      const { vault } = fixture.servers;
+      const policy = readRepositoryFile('docs/policy.hcl');
+      const { roleId, secretId } = await appRole(vault, { role: 'vault-snapshotd', policy });
+      const file = await createSecretFile(secretId);
+      const login = { token: undefined, role_id: roleId, secret_id: { file } };
+      await fixture.start((await createHostWithDirectory(fixture, login)).host);
+      await fixture.advance(MINUTE_MS);
+      const path = 'auth/approle/role/vault-snapshotd/secret-id';
+      await vault.write(`${path}/destroy`, { secret_id: secretId });
+      const replace = async () => writeFile(file, Object((await vault.write(path)).data).secret_id);
+      return {
+        message: 'secret_id on vault-1 has expired, is used up or was destroyed',
+        steps: { 'create a new secret_id': replace },
+      };
+    },
+  },
+];
+
+export const CLIENT_CERTIFICATE: FixCases = [
+  {
+    name: 'about a client certificate that expires soon',
+    async cause(fixture) {
+      const authority = await Authority.create(await scratchDirectory());
+      const { caFile } = authority;
+      const server = await authority.issue('vault', { usage: 'server', names: ['IP:127.0.0.1'] });
+      const client = await authority.issue('test', { usage: 'client' });
+      const vault = await vaultForTest({ tls: { ...server, caFile, clientCaFile: caFile, client } });
+      const issue = (daysLeft: number) =>
+        authority.issue('daemon', {
+          usage: 'client',
+          notBefore: new Date(Date.now() - 90 * DAY_MS),
+          notAfter: new Date(Date.now() + daysLeft * DAY_MS),
+        });
+      const { certFile, keyFile } = await issue(3);
+      const tls = { ca_cert: caFile, client_cert: certFile, client_key: keyFile };
+      await fixture.start((await createHostWithDirectory(fixture, { tls }, vault)).host);
+      return { message: 'client certificate on vault-1 expires at', steps: { renew: () => issue(20) } };
     },
   },
 ];

@@ -275,26 +275,16 @@ describe('a token from the configuration', () => {
     expect(fixture.client.tokenError?.message).toContain(token_path);
   });
 
-  it('causes a single warning, long before it expires, if it cannot be renewed', async () => {
+  it('is reported with a third of its lifetime left if it cannot be renewed', async () => {
     const { fixture } = await createFixtureWithTokenFile('given');
-    fixture.answers = { [LOOKUP]: ok({ data: { ttl: 3600, creation_ttl: 3600, renewable: false } }) };
-    const startMs = fixture.clock.monotonicMs();
-    fixture.client.keepAlive();
-    const advanceToMs = async (elapsedMs: number) => {
-      while (fixture.clock.monotonicMs() - startMs < elapsedMs) await fixture.clock.passWait();
+    const creation_time = fixture.clock.now().getTime() / 1000;
+    fixture.answers = {
+      [LOOKUP]: ok({ data: { ttl: 3600, creation_ttl: 3600, creation_time, renewable: false } }),
     };
-    await advanceToMs(2_400_000);
-    expect(fixture.client.tokenError).toBeUndefined();
-    await advanceToMs(2_600_000);
-    expect(fixture.client.tokenError?.message).toBe('vault: the token cannot be renewed');
-    await advanceToMs(3_500_000);
-    expect(fixture.log.lines.filter(({ level }) => level === 'warn')).toMatchObject([
-      {
-        fields: {
-          event: 'vault_token_failed',
-          error: 'vault: the token cannot be renewed',
-        },
-      },
+    await downloadSnapshot(fixture.client);
+
+    expect(await fixture.client.checkCredentials([], NEVER_ABORTED)).toMatchObject([
+      { kind: 'token', warn_at: '2026-03-01T12:40:00.000Z', expires_at: '2026-03-01T13:00:00.000Z' },
     ]);
   });
 

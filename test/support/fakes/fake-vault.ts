@@ -42,6 +42,7 @@ export interface ArchiveFailure {
 /** A Vault whose responses a test sets through its fields. */
 export class FakeVault implements Vault {
   readonly check = async () => [];
+  readonly checkCredentials = async () => [];
   readonly readNamespaceMounts = async () => [];
   /** Each call to `leadership` takes the next entry. The last entry is repeated. */
   leaderships: (Leadership | ScriptedFailure)[] = [LEADER];

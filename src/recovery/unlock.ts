@@ -10,6 +10,7 @@
 // Some checks in step 2 only try out a later step, for example by starting an empty server. They are skipped
 // if nobody has to type keys, because then the later step fails just as soon.
 
+import { hasUnknownSeal } from '../snapshot/archive/unknown-contents.ts';
 import { replaceKms } from '../snapshot/barrier/emergency-kit.ts';
 import { confirmOrThrow, type Recovery } from './recovery.ts';
 import type { Snapshot } from './select/choose.ts';
@@ -29,7 +30,8 @@ export async function getKeys(
 export async function unlockSnapshot(recovery: Recovery, snapshot: Snapshot): Promise<Snapshot> {
   const { unseal, print } = recovery;
   const { name, forgeryCheck } = snapshot;
-  const forgerySign = forgeryCheck === 'skip' ? undefined : findForgedSums(snapshot, unseal.keys);
+  const checksSums = forgeryCheck !== 'skip' && !hasUnknownSeal(snapshot.summary);
+  const forgerySign = checksSums ? findForgedSums(snapshot, unseal.keys) : undefined;
   if (forgerySign && forgeryCheck === 'warn') print(forgerySign.message);
   else if (forgerySign) await confirmOrThrow(recovery, forgerySign, `Use ${name}?`);
   const checked = { ...snapshot, doubt: snapshot.doubt ?? forgerySign };

@@ -174,6 +174,11 @@ export function differsFromManifest({ state, manifest }: StoredSnapshot): boolea
   return state === 'damaged' || (state === 'unverified' && manifest !== undefined);
 }
 
+/** Whether the snapshot is from a newer server, so that only its checksums were verified. */
+export function hasUnknownContents({ manifest }: Pick<StoredSnapshot, 'manifest'>): boolean {
+  return Boolean(manifest?.unknown_contents?.length);
+}
+
 /** Whether the snapshot was taken right before an attempt to restore, which might have failed. */
 export function isSafetySnapshot({ manifest }: StoredSnapshot): boolean {
   return manifest?.reason === 'before a restore';

@@ -5,7 +5,11 @@
 import { inParallel } from '../../base/async/parallel.ts';
 import { DAY_MS } from '../../base/units.ts';
 import { ignoreCodes } from '../../errors.ts';
-import { isVerifiedRegularSnapshot, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import {
+  hasUnknownContents,
+  isVerifiedRegularSnapshot,
+  type StoredSnapshot,
+} from '../../snapshot/stored-snapshot.ts';
 import { readManifest, type SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { UNUSABLE_FILE_CODES } from '../../storage/snapshots/signed-files.ts';
 import { findMassDeletions, type MassDeletion } from './compare-counts.ts';
@@ -57,7 +61,9 @@ export async function checkForMassDeletion(
   signal: AbortSignal,
 ): Promise<Comparison> {
   const { isNew, ignoredEngines } = rules;
-  const [latest, ...earlier] = latestFirst;
+  // A snapshot with unknown contents has no counts. The status says so, and retention keeps the last snapshot
+  // that has counts, so the next such snapshot is compared with it.
+  const [latest, ...earlier] = latestFirst.filter((snapshot) => !hasUnknownContents(snapshot));
   const [previous] = earlier;
   if (!latest || !previous || !isNew(latest.name)) return { deletions: [] };
 

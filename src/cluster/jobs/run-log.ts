@@ -3,7 +3,10 @@
 
 import type { Log } from '../../base/log.ts';
 import type { Fault } from '../../errors.ts';
+import { describeUnknownContents, UNKNOWN_CONTENTS_ADVICE } from '../../snapshot/archive/unknown-contents.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
+import { hasUnknownContents } from '../../snapshot/stored-snapshot.ts';
+import { lastSnapshot } from '../due.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 
 interface Place {
@@ -36,10 +39,24 @@ export function logRunResult(
   result: { snapshot?: Manifest; stored: readonly unknown[]; errors: object },
 ): void {
   const { snapshot, stored, errors } = result;
-  const { name, archive_bytes: size } = snapshot ?? {};
-  const fields = { name, size, delivered: stored.length, failed: Object.keys(errors) };
+  const { name, archive_bytes: size, unknown_contents } = snapshot ?? {};
+  const fields = {
+    name,
+    size,
+    delivered: stored.length,
+    failed: Object.keys(errors),
+    ...(unknown_contents && { unknown_contents }),
+  };
   if (stored.length > 0) log.info({ event: 'run_done', ...fields }, 'run done');
   else log.error({ event: 'run_failed', ...fields }, 'no destination received the snapshot');
+}
+
+/** Warns about the first snapshot with unknown contents. Later runs only have a field in their last line. */
+export function logUnknownContents(log: Log, snapshot: Manifest | undefined, before: ClusterState): void {
+  const previous = lastSnapshot(before.destinations);
+  if (!snapshot?.unknown_contents || (previous && hasUnknownContents(previous))) return;
+  const fields = { event: 'contents_not_checked', name: snapshot.name, advice: UNKNOWN_CONTENTS_ADVICE };
+  log.warn(fields, describeUnknownContents(snapshot.unknown_contents));
 }
 
 export function logRunFailure(log: Log, err: Fault): void {

@@ -14,7 +14,7 @@ import { findMounts } from '../mounts.ts';
 import { deliver, type SnapshotRun, type StoredCopy } from './deliver.ts';
 import type { Job, Task } from './job.ts';
 import { type PreparedRun, prepare } from './prepare.ts';
-import { logRunFailure, logRunResult } from './run-log.ts';
+import { logRunFailure, logRunResult, logUnknownContents } from './run-log.ts';
 import { raiseSequenceNumbers } from './sequence.ts';
 
 /** The result of a run. `snapshot --json` prints it, so its field names are public. */
@@ -95,6 +95,7 @@ async function takeSnapshot(run: SnapshotRun): Promise<RunResult> {
   log.info({ event: 'run_started', destinations }, 'taking a snapshot');
   try {
     const result = await takeAndDeliver(run);
+    logUnknownContents(log, result.snapshot, run.state);
     logRunResult(log, result);
     return result;
   } catch (thrown) {

@@ -5,7 +5,9 @@
 import { hash } from 'node:crypto';
 import { DAY_MS, formatBytes, formatCount, formatDuration, formatTime } from '../../base/units.ts';
 import { COMMIT, VERSION } from '../../base/version.ts';
+import { lastSnapshot } from '../../cluster/due.ts';
 import { type ClusterState, latestDrill, type Time, toTime } from '../../cluster/state/cluster-state.ts';
+import { describeUnknownContents } from '../../snapshot/archive/unknown-contents.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { type Problem, sentenceOf } from '../problems/problem.ts';
 import { type ClusterSummary, summarizeCluster } from '../problems/problems.ts';
@@ -137,11 +139,13 @@ function renderFacts(
   const archived = destinations.filter(({ skipped_archived }) => skipped_archived).map(({ name }) => name);
   const exception =
     archived.length > 0 ? html` <small>skipped archived ones at ${archived.join(', ')}</small>` : undefined;
+  const unknownFiles = lastSnapshot(destinations)?.manifest?.unknown_contents;
   const rows = {
     'This node': html`${role}${since} <small><bdi>${reason}</bdi></small>`,
     Vault: html`${version} <small><bdi>${vault.address}</bdi></small>`,
     'Stored snapshots verified again': html`${verified}${exception}`,
     'Restore drill': renderRelativeTime(latestDrill(destinations)?.succeeded_at, now, 'none yet'),
+    ...(unknownFiles && { 'Latest snapshot': html`${describeUnknownContents(unknownFiles)}` }),
   };
   const items = Object.entries(rows).map(
     ([title, value]) => html`<div><dt>${title}</dt><dd>${value}</dd></div>`,

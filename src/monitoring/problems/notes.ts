@@ -4,6 +4,7 @@ import { lastSnapshot } from '../../cluster/due.ts';
 import { type ClusterState, type DestinationState, latestDrill } from '../../cluster/state/cluster-state.ts';
 import { describePolicy } from '../../configuration/keys/retention.ts';
 import { cli } from '../../errors.ts';
+import { describeUnknownContents, UNKNOWN_CONTENTS_ADVICE } from '../../snapshot/archive/unknown-contents.ts';
 import { timeOfFile } from '../../snapshot/name.ts';
 import { formatFix } from './fix.ts';
 
@@ -30,6 +31,16 @@ function describeLatestBreak({ catalog }: DestinationState, now: Date): string |
   const takenMs = timeOfFile(latest.name);
   const sign = `${describeSign(latest)} before ${formatTime(new Date(takenMs))}`;
   return `${sign}. Retention keeps the earlier snapshots until ${formatTime(new Date(takenMs + BREAK_WINDOW_MS))}`;
+}
+
+/**
+ * Says that the latest snapshot is from a newer server. That is no problem, because the snapshots are intact,
+ * and there might be no update yet that could end an alert.
+ */
+export function describeUncheckedContents({ destinations }: ClusterState): readonly string[] {
+  const files = lastSnapshot(destinations)?.manifest?.unknown_contents;
+  if (!files?.length) return [];
+  return [`latest snapshot: ${describeUnknownContents(files)}`, `to do: ${UNKNOWN_CONTENTS_ADVICE}`];
 }
 
 /**

@@ -3,6 +3,7 @@
 
 import { existsSync } from 'node:fs';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import { hasUnknownSeal } from '../../snapshot/archive/unknown-contents.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
@@ -120,6 +121,7 @@ function makeChoiceRules(
  * error: the operator can unseal the server afterwards.
  */
 function tryKeys({ unseal: { keys } }: Recovery, { summary }: Snapshot): void {
+  if (hasUnknownSeal(summary)) return;
   const { type = 'shamir', threshold = 1 } = summary.seal ?? {};
   if (type === 'shamir' && keys.length >= threshold) openBarrier(summary, keys);
 }

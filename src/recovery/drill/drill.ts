@@ -13,6 +13,7 @@
 import { type Note, toDestinationNote, toNote } from '../../base/note.ts';
 import type { Destination } from '../../cluster/cluster.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import { UNKNOWN_CONTENTS_ADVICE } from '../../snapshot/archive/unknown-contents.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
 import { checkIsolatedServer, withOpenedSnapshot } from '../sandbox/sandbox.ts';
@@ -203,13 +204,17 @@ function describeFailure(
 
 /**
  * Reports why newer snapshots were skipped, and whether the chosen snapshot might be an old snapshot under a
- * new name. The operator must see both, even if the drill succeeds.
+ * new name, or from a newer server. The operator must see that, even if the drill succeeds.
  */
-function describeChoice({ skipped, doubt }: Snapshot): readonly Note[] {
+function describeChoice({ name, summary, skipped, doubt }: Snapshot): readonly Note[] {
   const problems: Note[] = [];
   for (const { destinationName, error } of skipped)
     if (destinationName && error) problems.push(toDestinationNote(destinationName, error));
   if (doubt) problems.push({ message: doubt.message, fix: doubt.advice });
+  if (summary.unknownContents.size > 0) {
+    const message = `unknown format in ${[...summary.unknownContents].join(', ')}`;
+    problems.push({ subject: name, message, fix: UNKNOWN_CONTENTS_ADVICE });
+  }
   return problems;
 }
 

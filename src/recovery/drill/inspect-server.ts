@@ -58,7 +58,8 @@ export async function inspectRestoredServer(
   const opensWithUnsealKeys =
     recovery.unseal.keys.length > 0 && snapshot.summary.seal?.type === 'shamir' && !snapshot.kit;
   const isEnterprise = version.includes('+ent');
-  if (canaryWrittenAt && opensWithUnsealKeys && !isEnterprise) await checkCanaryInFile(restored, problems);
+  const isReadable = !isEnterprise && snapshot.summary.unknownContents.size === 0;
+  if (canaryWrittenAt && opensWithUnsealKeys && isReadable) await checkCanaryInFile(restored, problems);
   return { result, canary: canaryWrittenAt?.toISOString(), ...details };
 }
 

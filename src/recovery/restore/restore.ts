@@ -25,7 +25,13 @@ import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { checkGuards, type Guard, requirePermissions } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';
 import { keepForAWeek, saveCurrentState } from './safety-snapshot.ts';
-import { findCloneEvidence, inspectTarget, type RestoreTarget, requireSameCluster } from './target.ts';
+import {
+  findCloneEvidence,
+  inspectTarget,
+  isCheckedOnlyByServer,
+  type RestoreTarget,
+  requireSameCluster,
+} from './target.ts';
 
 export interface RestoreOptions extends SnapshotSelector, ThresholdRules {
   /** The operator accepts losing the writes of this many milliseconds. The default is a day. */
@@ -138,7 +144,7 @@ export async function restoreCluster(offline: Recovery, request: RestoreRequest)
       if (!statesThreshold) await confirmThreshold(job.recovery, snapshot, cluster, options);
       const safetyManifest = isDryRun || skipsSafetySnapshot ? undefined : await saveSafetySnapshot(job);
       const { wasRekeyed } = await proveSameCluster(job, safetyManifest);
-      if (isDryRun) return describeDryRun(plan, cloneEvidence);
+      if (isDryRun) return describeDryRun(job, plan, cloneEvidence);
 
       // 5. Write.
       return await sendSnapshot(job, { safetySnapshotName: safetyManifest?.name, wasRekeyed });
@@ -194,9 +200,16 @@ async function unlockJob(job: RestoreJob): Promise<RestoreJob> {
   return { ...job, recovery, snapshot: await unlockSnapshot(recovery, snapshot) };
 }
 
-function describeDryRun(plan: RestorePlan, cloneEvidence: string | undefined): RestoreOutcome {
+function describeDryRun(
+  { snapshot }: RestoreJob,
+  plan: RestorePlan,
+  cloneEvidence: string | undefined,
+): RestoreOutcome {
   const { cluster_name: name, cluster_id: id } = plan.target.cluster;
-  const clusterGuard: Guard = { name: 'cluster', finding: `${name || id}, same as the snapshot` };
+  const comparison = isCheckedOnlyByServer(snapshot, plan.target.cluster)
+    ? 'not compared with the snapshot: the server does that during the restore'
+    : 'same as the snapshot';
+  const clusterGuard: Guard = { name: 'cluster', finding: `${name || id}, ${comparison}` };
   return {
     state: 'dry run',
     plan: { ...plan, guards: [clusterGuard, ...plan.guards] },

@@ -10,6 +10,7 @@ import { isIP } from 'node:net';
 import type { Secret } from '../../base/secret.ts';
 import { pause, poll, systemClock } from '../../base/time/clock.ts';
 import { hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
+import { hasUnknownSeal } from '../../snapshot/archive/unknown-contents.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
@@ -165,6 +166,8 @@ export async function requireSameCluster(
   // before Vault 1.3 have no fingerprint, and two missing fingerprints prove nothing.
   if (sealFingerprint !== undefined && sealFingerprint === currentFingerprint) return 'same keys';
 
+  if (isCheckedOnlyByServer(snapshot, cluster)) return 'same keys';
+
   const isAutoUnsealed = (seal?.type ?? cluster.seal_type) !== 'shamir';
   const clusterId = isAutoUnsealed
     ? await readClusterIdWithKms(recovery, snapshot)
@@ -174,6 +177,14 @@ export async function requireSameCluster(
   // With auto-unseal, a different seal fingerprint does not mean a rekey. A new version of the KMS key also
   // changes the fingerprint, and the KMS can still decrypt the old root key.
   return isAutoUnsealed || sealFingerprint === currentFingerprint ? 'same keys' : 'rekeyed';
+}
+
+/**
+ * Whether we cannot tell which cluster the snapshot is from, because a newer server has written its seal. It is
+ * then restored without force, so the server refuses it unless it was sealed with the cluster's unseal keys.
+ */
+export function isCheckedOnlyByServer({ summary }: Snapshot, cluster: ClusterFacts): boolean {
+  return hasUnknownSeal(summary) && cluster.seal_type === 'shamir';
 }
 
 /** Decrypts the cluster ID in the snapshot. Throws if there are no unseal keys, or if they are wrong. */

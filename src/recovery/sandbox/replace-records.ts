@@ -1,13 +1,16 @@
 // Replaces records, the entries of Vault's storage, in a snapshot while it is streamed. This is how an
 // emergency kit gets into a snapshot. A snapshot is a gzipped tar archive, whose file state.bin has all
-// records. If several records have the same key, a server restores the last one. So it is enough to append
-// the new records to state.bin, and to correct its size in meta.json and the checksums in SHA256SUMS.
+// records. If several records have the same key, a server restores the last one. So it is enough to add
+// the new records to state.bin, and to correct its size in meta.json and the checksums in SHA256SUMS. Files and
+// records from a newer server are copied as they are.
 
 import { createHash, hash } from 'node:crypto';
 import { pipeline } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
+import { readKey, takeRecord } from '../../snapshot/archive/archive-contents.ts';
 import { ByteReader } from '../../snapshot/archive/byte-reader.ts';
-import { paddingOf, readTarFile, readTarHeader, TAR_BLOCK_BYTES } from '../../snapshot/archive/tar.ts';
+import { damagedArchiveError } from '../../snapshot/archive/damaged-archive-error.ts';
+import { paddingOf, readSmallFile, readTarHeader, TAR_BLOCK_BYTES } from '../../snapshot/archive/tar.ts';
 import { copyChunks } from '../../snapshot/spool.ts';
 
 /** With smaller chunks, rewriting an archive takes several times as long. */
@@ -42,34 +45,72 @@ async function* rewrite(tar: AsyncIterable<Buffer>, records: Records): AsyncGene
   const reader = new ByteReader((bytes) => rewriteFiles(bytes, records, output));
   for await (const chunk of tar) {
     reader.push(chunk);
-    yield* output.splice(0);
+    if (output.length > 0) yield Buffer.concat(output.splice(0));
   }
 }
 
-/** Reads meta.json and state.bin from `bytes`, and appends the pieces of the new tar archive to `output`. */
+/** Reads the files of a verified archive from `bytes`, and appends the pieces of the new archive to `output`. */
 function* rewriteFiles(bytes: ByteReader, records: Records, output: Buffer[]) {
-  const { content } = yield* readTarFile(bytes, 'meta.json');
-  const { size: originalSize } = yield* readTarHeader(bytes, 'state.bin');
-  const addedRecords = Buffer.concat([...records].map(encodeRecord));
-  const size = originalSize + addedRecords.length;
-  const meta = Buffer.from(content.toString().replace(/(?<="Size":\s*)\d+/, String(size)));
-  output.push(...encodeTarFile('meta.json', meta), encodeTarHeader('state.bin', size));
+  const addedBytes = Buffer.concat([...records].map(encodeRecord)).length;
+  const changedSums = new Map<string, string>();
+  let sums = Buffer.alloc(0);
+  while (true) {
+    const header = yield* readTarHeader(bytes, 'a file');
+    if (!header) break;
+    const { path, size } = header;
+    if (path === 'meta.json') {
+      const text = String((yield* readSmallFile(bytes, header)).content);
+      const meta = Buffer.from(text.replace(/(?<="Size":\s*)\d+/, (old) => String(Number(old) + addedBytes)));
+      changedSums.set(path, hash('sha256', meta));
+      output.push(...encodeTarFile(path, meta));
+    } else if (path === 'state.bin') {
+      output.push(encodeTarHeader(path, size + addedBytes));
+      changedSums.set(path, yield* rewriteState(bytes, bytes.position + size, records, output));
+      yield* bytes.take(paddingOf(size));
+      output.push(Buffer.alloc(paddingOf(size + addedBytes)));
+    } else if (path === 'SHA256SUMS') {
+      const text = String((yield* readSmallFile(bytes, header)).content);
+      const updateLine = (_line: string, old: string, name: string) =>
+        `${changedSums.get(name) ?? old}  ${name}`;
+      sums = Buffer.from(text.replace(/^(\w+) {2}(.+)$/gm, updateLine));
+      output.push(...encodeTarFile(path, sums));
+    } else if (path === 'SHA256SUMS.sealed') {
+      // This file normally has the encrypted checksums, but only the KMS could encrypt them. They are written
+      // as plain text, which `snapshot-force` accepts.
+      yield* readSmallFile(bytes, header);
+      output.push(...encodeTarFile(path, sums));
+    } else {
+      output.push(encodeTarHeader(path, size));
+      const end = bytes.position + size + paddingOf(size);
+      while (bytes.position < end) output.push(yield* bytes.takeSome(end - bytes.position));
+    }
+  }
+  output.push(Buffer.alloc(2 * TAR_BLOCK_BYTES));
+}
 
+/**
+ * Copies state.bin up to the position `end`, and returns the new checksum. Each new record comes right after
+ * the record that it replaces, because the end of the file might belong to another database.
+ */
+function* rewriteState(bytes: ByteReader, end: number, records: Records, output: Buffer[]) {
   const stateHash = createHash('sha256');
-  for (let remainingBytes = originalSize; remainingBytes > 0; ) {
-    const part = yield* bytes.takeSome(remainingBytes);
-    remainingBytes -= part.length;
+  const write = (part: Buffer) => {
     stateHash.update(part);
     output.push(part);
+  };
+  const pending = new Map(records);
+  while (pending.size > 0 && bytes.position < end) {
+    const record = yield* takeRecord(bytes, end);
+    if (!record) throw damagedArchiveError('an emergency kit cannot be added to its state.bin');
+    write(Buffer.concat([encodeVarint(record.length), record]));
+    const key = readKey(record);
+    const value = pending.get(key);
+    if (value) write(encodeRecord([key, value]));
+    pending.delete(key);
   }
-
-  const stateSha256 = stateHash.update(addedRecords).digest('hex');
-  const sums = Buffer.from(`${hash('sha256', meta)}  meta.json\n${stateSha256}  state.bin\n`);
-  output.push(addedRecords, Buffer.alloc(paddingOf(size)), ...encodeTarFile('SHA256SUMS', sums));
-  // SHA256SUMS.sealed normally has the encrypted checksums, but only the KMS could encrypt them. They are
-  // written as plain text, which `snapshot-force` accepts. The two empty blocks after that file end the tar
-  // archive.
-  output.push(...encodeTarFile('SHA256SUMS.sealed', sums), Buffer.alloc(2 * TAR_BLOCK_BYTES));
+  while (bytes.position < end) write(yield* bytes.takeSome(end - bytes.position));
+  for (const record of pending) write(encodeRecord(record));
+  return stateHash.digest('hex');
 }
 
 /** Encodes a record for state.bin: its length, followed by a protobuf message with its key and value. */
@@ -95,14 +136,18 @@ function encodeTarFile(name: string, contents: Buffer): readonly Buffer[] {
   return [encodeTarHeader(name, contents.length), contents, Buffer.alloc(paddingOf(contents.length))];
 }
 
+const TAR_NAME_BYTES = 100;
 const TAR_SIZE_OFFSET = 124;
+const TAR_TIME_OFFSET = 136;
 const TAR_CHECKSUM_OFFSET = 148;
 
 /** Encodes the tar header of a file. The file can have up to 64 GiB, because its size has 12 octal digits. */
 function encodeTarHeader(name: string, size: number): Buffer {
   const header = Buffer.alloc(TAR_BLOCK_BYTES);
-  header.write(name);
+  if (name.length > TAR_NAME_BYTES) throw damagedArchiveError('has a file name that is too long to copy');
+  header.write(name, 'latin1');
   header.write(size.toString(8).padStart(12, '0'), TAR_SIZE_OFFSET);
+  header.write('0', TAR_TIME_OFFSET);
   // While the checksum is calculated, its own field counts as eight spaces. The `0` after it means a regular
   // file.
   header.write('        0', TAR_CHECKSUM_OFFSET);

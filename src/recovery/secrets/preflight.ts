@@ -3,6 +3,7 @@
 
 import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { OnRecord } from '../../snapshot/archive/archive-contents.ts';
+import { requireKnownContents } from '../../snapshot/archive/unknown-contents.ts';
 import * as kv from '../../vault/kv.ts';
 import { writeAuditLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
@@ -136,6 +137,7 @@ async function isTransit(recovery: Recovery, { snapshotName, uuid }: StoredEngin
 
 /** Gets the keys for decrypting snapshots without a server. First tries out what that needs besides keys. */
 export async function getKeysToDecrypt(recovery: Recovery, ...snapshots: [Snapshot, ...Snapshot[]]) {
+  for (const { name, summary } of snapshots) requireKnownContents(name, summary.unknownContents);
   if (recovery.askForKeys)
     for (const snapshot of snapshots) {
       await checkKms(recovery, snapshot);

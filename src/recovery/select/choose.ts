@@ -16,6 +16,7 @@
 import { formatTime } from '../../base/units.ts';
 import { formatMessage, hasCode, ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
 import { type ArchiveSummary, verifyArchive } from '../../snapshot/archive/archive.ts';
+import { requireKnownContents } from '../../snapshot/archive/unknown-contents.ts';
 import type { EmergencyKit } from '../../snapshot/barrier/emergency-kit.ts';
 import type { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
 import { openArchive } from '../../snapshot/encryption.ts';
@@ -212,6 +213,7 @@ function isInArchiveTier(fault: SnapshotError): boolean {
 }
 
 export async function readRecords({ signal }: Recovery, snapshot: Snapshot, reader: RecordReader) {
+  requireKnownContents(snapshot.name, snapshot.summary.unknownContents);
   try {
     while (reader.finish(await verifyArchive(snapshot.read(signal), reader)));
   } catch (error) {
@@ -250,6 +252,8 @@ export async function fetchCandidate(
   const { identity } = loaded.values;
   const { onRecord } = reader ?? {};
   const { manifest, claim } = await readManifests(signal);
+  // A reader can stop early, before the archive itself shows that it has unknown contents.
+  if (reader) requireKnownContents(name, manifest?.unknown_contents);
   const keep = spool && ((chunk: Uint8Array) => spool.append(chunk));
   const summary = await verifySnapshot(read(signal), { manifest, identity, keep, onRecord });
   spool?.end();

@@ -1,19 +1,24 @@
-// Reads the four files of an archive, compares them with their checksums, and collects facts about the
+// Reads the files of an archive, compares them with their checksums, and collects facts about the
 // cluster.
 //
 // state.bin is a dump of the server's storage: a sequence of *records*, each of which is a length followed by
 // a protobuf message with a key and a value. Keys such as `core/keyring` are plain text, but almost all
 // values are encrypted.
+//
+// A newer server can add files and records that we do not know. Such an archive is accepted if every file
+// matches SHA256SUMS, and `unknownContents` says what was not understood. Nothing else is excused by that: a
+// file without a checksum is refused, and so is a record that is broken and not merely new.
 
 import { hash } from 'node:crypto';
 import * as v from 'valibot';
 import { Count, parseJson, tryParse } from '../../base/schema.ts';
+import { SnapshotError } from '../../errors.ts';
 import { toWord } from '../record-fields.ts';
 import type { ByteReader } from './byte-reader.ts';
 import { damagedArchiveError } from './damaged-archive-error.ts';
 import { EngineCounter } from './engine-counter.ts';
-import { readField } from './protobuf.ts';
-import { paddingOf, readTarFile, readTarHeader, TAR_BLOCK_BYTES } from './tar.ts';
+import { MAX_FIELDS, readField, visitFields } from './protobuf.ts';
+import { paddingOf, readSmallFile, readTarHeader, TAR_BLOCK_BYTES } from './tar.ts';
 
 /** The contents of meta.json: the raft position of the snapshot, and the nodes of its cluster. */
 export interface ArchiveMeta {
@@ -67,6 +72,11 @@ export class ArchiveFindings {
   hasNamespaces = false;
   /** A message for each required record that has not been seen so far, such as "missing core/keyring". */
   readonly missingRecords = new Set(SUSPICION_REASONS);
+  /**
+   * The names of the files that we do not know, or that have records that we do not know. If there are any,
+   * the facts from state.bin can be incomplete, so nothing may be concluded from an absent record.
+   */
+  readonly unknownContents = new Set<string>();
 }
 
 /**
@@ -124,6 +134,8 @@ const OPENBAO_ROOT_KEY = 'core/root-key';
 const OPENBAO_MOUNTS_PREFIX = 'core/mounts/';
 /** This record contains the root key, encrypted with the unseal keys or by a KMS. */
 export const WRAPPED_ROOT_KEY = 'core/hsm/barrier-unseal-keys';
+/** To support several seals, OpenBao plans to move the seal's settings and the root key below this prefix. */
+const NAMED_SEALS_PREFIX = 'core/seals/';
 export const KEYRING_KEY = 'core/keyring';
 /** This record contains the number of recovery keys. It only exists with auto-unseal. */
 export const RECOVERY_CONFIG_KEY = 'core/recovery-config';
@@ -148,28 +160,91 @@ function describeMissing(key: string): string {
   return `missing ${key}`;
 }
 
+const KNOWN_FILES = ['meta.json', 'state.bin', 'SHA256SUMS', 'SHA256SUMS.sealed'];
+/** SHA256SUMS has no room for many more checksums. The limit is needed because they are kept in memory. */
+const MAX_UNKNOWN_FILES = 100;
+/** The `Version` in meta.json that describes the state.bin that we know. */
+const KNOWN_VERSION = 1;
+
+/** The SHA-256 of each unknown file, by its name. */
+type UnknownFiles = Map<string, string>;
+
 /** Reads the decompressed archive, from its first header to the two blocks of zeros at its end. */
 export function* readArchiveContents(bytes: ByteReader, findings: ArchiveFindings, onRecord?: OnRecord) {
-  const meta = yield* readTarFile(bytes, 'meta.json');
-  findings.meta = parseMeta(meta.content.toString(), meta.writtenAt);
+  const unknownFiles: UnknownFiles = new Map();
+  const meta = yield* readSmallFile(bytes, yield* findFile(bytes, 'meta.json', unknownFiles));
+  const { version, ...archiveMeta } = parseMeta(meta.content.toString(), meta.writtenAt);
+  findings.meta = archiveMeta;
 
-  const { size } = yield* readTarHeader(bytes, 'state.bin');
+  const { size } = yield* findFile(bytes, 'state.bin', unknownFiles);
   if (size !== findings.meta.stateBytes)
     throw damagedArchiveError(
       `state.bin has ${size} bytes, but ${findings.meta.stateBytes} according to meta.json`,
     );
-  yield* readRecords(bytes, size, findings, onRecord);
+  const stateEnd = bytes.position + size;
+  const isReadable = yield* readRecords(bytes, stateEnd, findings, onRecord);
+  if (version !== KNOWN_VERSION) {
+    // A later version can have any format. What could be read is kept, because it helps a recovery.
+    findings.unknownContents.add('state.bin');
+    findings.missingRecords.clear();
+    yield* bytes.skipTo(stateEnd);
+  } else if (!isReadable) throw damagedArchiveError('a record of state.bin cannot be read');
   const stateSha256 = bytes.digest();
   yield* bytes.take(paddingOf(size));
 
-  const sums = yield* readTarFile(bytes, 'SHA256SUMS');
-  findings.sums = sortLines(`${meta.sha256}  meta.json\n${stateSha256}  state.bin\n`);
-  if (sortLines(sums.content) !== findings.sums)
-    throw damagedArchiveError('meta.json or state.bin does not match SHA256SUMS');
-  findings.sealedSums = (yield* readTarFile(bytes, 'SHA256SUMS.sealed')).content;
+  const sums = yield* readSmallFile(bytes, yield* findFile(bytes, 'SHA256SUMS', unknownFiles));
+  const sealed = yield* readSmallFile(bytes, yield* findFile(bytes, 'SHA256SUMS.sealed', unknownFiles));
+  findings.sealedSums = sealed.content;
 
-  const end = yield* bytes.take(2 * TAR_BLOCK_BYTES);
-  if (end.some((byte) => byte !== 0)) throw damagedArchiveError('unexpected data after its last file');
+  const surplus = yield* skipUnknownFiles(bytes, 'the data after its last file', unknownFiles);
+  if (surplus || (yield* bytes.take(TAR_BLOCK_BYTES)).some((byte) => byte !== 0))
+    throw damagedArchiveError('unexpected data after its last file');
+
+  const checksums = new Map([['meta.json', meta.sha256], ['state.bin', stateSha256], ...unknownFiles]);
+  findings.sums = requireChecksums(sums.content.toString(), checksums);
+  for (const name of unknownFiles.keys()) findings.unknownContents.add(toWord(name));
+}
+
+/** Returns the header of a known file. Only unknown files can come before it. */
+function* findFile(bytes: ByteReader, name: string, unknownFiles: UnknownFiles) {
+  const header = yield* skipUnknownFiles(bytes, name, unknownFiles);
+  if (!header) throw damagedArchiveError(`${name} is missing`);
+  if (header.path !== name || !header.isRegularFile)
+    throw damagedArchiveError(`contains ${JSON.stringify(header.path)} instead of ${name}`);
+  return header;
+}
+
+/**
+ * Adds the checksums of the next files to `unknownFiles`. Returns the first header that is not from a new,
+ * regular file, or undefined at the end of the archive.
+ */
+function* skipUnknownFiles(bytes: ByteReader, expectedName: string, unknownFiles: UnknownFiles) {
+  while (true) {
+    const header = yield* readTarHeader(bytes, expectedName);
+    if (!header?.isRegularFile || KNOWN_FILES.includes(header.path) || unknownFiles.has(header.path))
+      return header;
+    if (unknownFiles.size === MAX_UNKNOWN_FILES)
+      throw damagedArchiveError(`has more than ${MAX_UNKNOWN_FILES} unknown files`);
+    yield* bytes.skipTo(bytes.position + header.size);
+    unknownFiles.set(header.path, bytes.digest());
+    yield* bytes.take(paddingOf(header.size));
+  }
+}
+
+/** Throws unless SHA256SUMS has exactly these checksums. Returns its sorted lines. */
+function requireChecksums(sumsText: string, checksums: ReadonlyMap<string, string>): string {
+  const names = [...checksums.keys()];
+  const expected = sortLines([...checksums].map(([name, sha256]) => `${sha256}  ${name}\n`).join(''));
+  if (sortLines(sumsText) === expected) return expected;
+
+  const unlisted = names.find((name) => !KNOWN_FILES.includes(name) && !sumsText.includes(`  ${name}\n`));
+  if (unlisted === undefined)
+    throw damagedArchiveError(`${names.map(toWord).join(' or ')} does not match SHA256SUMS`);
+  throw new SnapshotError('archive_corrupt', `the unknown file "${toWord(unlisted)}" has no checksum`, {
+    subject: 'archive',
+    advice:
+      'if you have just upgraded the server, update vault-snapshotd. Otherwise, check any proxy in between',
+  });
 }
 
 /** Sorts the lines of SHA256SUMS for a comparison, because the server writes them in any order. */
@@ -177,27 +252,61 @@ export function sortLines(text: Buffer | string): string {
   return text.toString().split('\n').sort().join('\n');
 }
 
-const UNREADABLE_RECORD = 'a record of state.bin cannot be read';
+/**
+ * Keys with this prefix are instructions and not data. OpenBao plans `__DATABASE__:`, after which the records
+ * belong to a separate database.
+ */
+const MARKER_PREFIX = '__';
 
 /**
- * Reads state.bin, which has `size` bytes. The loop runs for every record of every snapshot, so it has to be
- * fast.
+ * Reads state.bin up to the position `end`. Returns false as soon as a record is unreadable. The loop runs for
+ * every record of every snapshot, so it has to be fast.
  */
-function* readRecords(bytes: ByteReader, size: number, findings: ArchiveFindings, onRecord?: OnRecord) {
-  const end = bytes.position + size;
+function* readRecords(bytes: ByteReader, end: number, findings: ArchiveFindings, onRecord?: OnRecord) {
+  let hasMovedSeal = false;
   while (bytes.position < end) {
-    const length = yield* bytes.takeVarint();
-    if (length > end - bytes.position || length > MAX_RECORD_BYTES)
-      throw damagedArchiveError(UNREADABLE_RECORD);
-    const record = yield* bytes.take(length);
-    const key = readField(record, KEY_FIELD)?.toString('latin1') ?? '';
-    if (key === '' || key.length > MAX_KEY_LENGTH) throw damagedArchiveError(UNREADABLE_RECORD);
+    const record = yield* takeRecord(bytes, end);
+    if (!record) return false;
+    const key = readKey(record);
+    if (key.length > MAX_KEY_LENGTH || (key === '' && !hasUnknownField(record))) return false;
+    if (key === '' || key.startsWith(MARKER_PREFIX)) {
+      findings.unknownContents.add('state.bin');
+      continue;
+    }
 
     findings.entries += 1;
-    if (key.startsWith('core/')) inspectCoreRecord(key, record, findings);
+    if (key.startsWith('core/')) {
+      inspectCoreRecord(key, record, findings);
+      hasMovedSeal ||= key.startsWith(NAMED_SEALS_PREFIX);
+    }
     countRecord(key, findings);
     onRecord?.(key, record, findings);
   }
+
+  if (hasMovedSeal)
+    for (const key of [SEAL_CONFIG_KEY, WRAPPED_ROOT_KEY])
+      if (findings.missingRecords.delete(describeMissing(key))) findings.unknownContents.add('state.bin');
+  return true;
+}
+
+/** Reads the next record. Returns undefined if it is too large, or does not end before the position `end`. */
+export function* takeRecord(bytes: ByteReader, end: number) {
+  const length = yield* bytes.takeVarint(end);
+  return length <= Math.min(end - bytes.position, MAX_RECORD_BYTES) ? yield* bytes.take(length) : undefined;
+}
+
+/** Returns the key of a record, or an empty string if it has none. */
+export function readKey(record: Buffer): string {
+  return readField(record, KEY_FIELD)?.toString('latin1') ?? '';
+}
+
+/** Whether a record is a valid message with a field that we do not know, as a new kind of record would be. */
+function hasUnknownField(record: Buffer): boolean {
+  let isUnknown = false;
+  const isIntact = visitFields(record, MAX_FIELDS, (fieldNumber) => {
+    isUnknown ||= fieldNumber > LAST_KNOWN_FIELD;
+  });
+  return isIntact && isUnknown;
 }
 
 function countRecord(key: string, findings: ArchiveFindings): void {
@@ -215,6 +324,8 @@ function countRecord(key: string, findings: ArchiveFindings): void {
 
 const KEY_FIELD = 1;
 const VALUE_FIELD = 2;
+/** The third field says whether the seal has wrapped the value. */
+const LAST_KNOWN_FIELD = 3;
 
 export function readValue(record: Buffer): Buffer {
   return readField(record, VALUE_FIELD) ?? Buffer.alloc(0);
@@ -238,6 +349,8 @@ function inspectCoreRecord(key: string, record: Buffer, findings: ArchiveFinding
   if (key === OPENBAO_ROOT_KEY || isOpenBaoMount) findings.product = 'openbao';
 
   if (!SEALED_RECORDS.has(key)) return;
+  // After an unknown record, a repeated key might belong to another database.
+  if (findings.unknownContents.size > 0 && findings.sealedRecords.has(key)) return;
   const value = readValue(record);
   if (value.length > MAX_SEALED_RECORD_BYTES) throw damagedArchiveError(`${key} has ${value.length} bytes`);
   // The value is copied, because the memory of the record is reused.
@@ -287,7 +400,7 @@ export function parseSeal(value: Buffer | undefined): ArchiveFindings['seal'] {
 }
 
 const MetaSchema = v.object({
-  Version: v.literal(1),
+  Version: v.pipe(Count, v.minValue(KNOWN_VERSION)),
   Index: Count,
   Term: Count,
   Size: Count,
@@ -302,7 +415,7 @@ const RaftServerSchema = v.object({
   Address: v.fallback(v.optional(v.string()), undefined),
 });
 
-function parseMeta(text: string, writtenAt: Date): ArchiveMeta {
+function parseMeta(text: string, writtenAt: Date): ArchiveMeta & { readonly version: number } {
   const meta = tryParse(MetaSchema, parseJson(text));
   if (!meta || Number.isNaN(writtenAt.getTime())) throw damagedArchiveError('meta.json cannot be read');
 
@@ -313,5 +426,12 @@ function parseMeta(text: string, writtenAt: Date): ArchiveMeta {
     const { ID: id, Suffrage: suffrage, Address: address } = server;
     servers.push({ id, voter: suffrage === 0, ...(address !== undefined && { address }) });
   }
-  return { index: meta.Index, term: meta.Term, stateBytes: meta.Size, servers, writtenAt };
+  return {
+    version: meta.Version,
+    index: meta.Index,
+    term: meta.Term,
+    stateBytes: meta.Size,
+    servers,
+    writtenAt,
+  };
 }

@@ -10,6 +10,7 @@
 // - `byte-reader.ts` lets a parser read the decompressed chunks as if they were one buffer.
 // - `archive-contents.ts` is that parser. It uses `tar.ts` for the files and `protobuf.ts` for the records.
 // - `engine-counter.ts` counts the secrets in each secrets engine.
+// - `unknown-contents.ts` says how to treat an archive from a newer server.
 
 import { createGunzip, type Gunzip } from 'node:zlib';
 import { type Content, releaseBuffer, StreamHash } from '../../base/async/chunks.ts';

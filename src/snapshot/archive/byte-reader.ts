@@ -70,11 +70,11 @@ export class ByteReader {
 
   /**
    * Reads a protobuf varint. Each byte has 7 bits of the number, lowest first. Its top bit is set if more
-   * bytes follow.
+   * bytes follow. Returns infinity if the varint does not end before the position `end`.
    */
-  *takeVarint(): Generator<void, number> {
+  *takeVarint(end: number): Generator<void, number> {
     let value = 0;
-    for (let scale = 1; ; scale *= 128) {
+    for (let scale = 1; this.position < end; scale *= 128) {
       while (this.#offset === this.#chunk.length) yield;
       const byte = this.#chunk[this.#offset]!;
       this.#offset += 1;
@@ -82,6 +82,12 @@ export class ByteReader {
       value += (byte & 127) * scale;
       if (byte < 128) return value;
     }
+    return Number.POSITIVE_INFINITY;
+  }
+
+  /** Reads up to this position without keeping the bytes. They are still hashed. */
+  *skipTo(position: number): Generator<void, void> {
+    while (this.position < position) yield* this.takeSome(position - this.position);
   }
 
   #advance(maxLength: number): Buffer {

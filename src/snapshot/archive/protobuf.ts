@@ -7,7 +7,7 @@
  * The number of fields per record is limited, because a forged record could contain millions. Servers write
  * only two or three.
  */
-const MAX_FIELDS = 100;
+export const MAX_FIELDS = 100;
 
 const WIRE_VARINT = 0;
 const WIRE_64_BITS = 1;

@@ -1,6 +1,5 @@
 // Reads the subset of the tar format that Vault and OpenBao write. Each file is a header of one block,
-// followed by its contents, which are padded with zeros to a whole number of blocks. The caller says which
-// file it expects next, and any other file means that the archive is damaged.
+// followed by its contents, which are padded with zeros to a whole number of blocks.
 //
 // The functions are generators for a `ByteReader`: read `yield*` like `await`.
 
@@ -37,10 +36,16 @@ const PAX_HEADER_TYPE = 'x';
 /** A header's checksum is the sum of its bytes, in which the 8 bytes of the checksum count as spaces. */
 const EMPTY_HEADER_CHECKSUM = 8 * 0x20;
 
-/** Reads the next file into memory, with its header and its padding. */
-export function* readTarFile(bytes: ByteReader, name: string) {
-  const { size, writtenAt } = yield* readTarHeader(bytes, name);
-  if (size === 0 || size > MAX_SMALL_FILE_BYTES) throw damagedArchiveError(`${name} has ${size} bytes`);
+export interface TarHeader {
+  readonly path: string;
+  readonly isRegularFile: boolean;
+  readonly size: number;
+  readonly writtenAt: Date;
+}
+
+/** Reads the file that follows this header into memory, with its padding. */
+export function* readSmallFile(bytes: ByteReader, { path, size, writtenAt }: TarHeader) {
+  if (size === 0 || size > MAX_SMALL_FILE_BYTES) throw damagedArchiveError(`${path} has ${size} bytes`);
   const content = Buffer.from(yield* bytes.take(size));
   const sha256 = bytes.digest();
   yield* bytes.take(paddingOf(size));
@@ -48,13 +53,14 @@ export function* readTarFile(bytes: ByteReader, name: string) {
 }
 
 /**
- * Reads the header of the next file. Once the caller has read the contents, `bytes.digest()` returns their
+ * Reads the header of the next file, or returns undefined for the first empty block at the end of the archive.
+ * `name` is how errors call that file. Once the caller has read the contents, `bytes.digest()` returns their
  * SHA-256.
  */
-export function* readTarHeader(bytes: ByteReader, name: string) {
+export function* readTarHeader(bytes: ByteReader, name: string): Generator<void, TarHeader | undefined> {
   let header = yield* readHeaderBlock(bytes, name);
   let paxSize: string | undefined;
-  if (header.type === PAX_HEADER_TYPE) {
+  if (header?.type === PAX_HEADER_TYPE) {
     // For a file of 8 GiB or more, Go writes a line such as `20 size=12345678901`, where 20 is the length of
     // the line.
     const line = (yield* bytes.take(TAR_BLOCK_BYTES)).toString('latin1', 0, header.size);
@@ -62,17 +68,17 @@ export function* readTarHeader(bytes: ByteReader, name: string) {
     if (Number(lineLength) !== line.length) throw damagedArchiveError(`the size of ${name} cannot be read`);
     paxSize = size;
     header = yield* readHeaderBlock(bytes, name);
+    if (!header) throw damagedArchiveError(`${name} is missing`);
   }
+  if (!header) return undefined;
 
   const { type, path, writtenAt } = header;
   const size = Number(paxSize ?? header.size);
-  if (path !== name || type !== REGULAR_FILE_TYPE)
-    throw damagedArchiveError(`contains ${JSON.stringify(path)} instead of ${name}`);
   if (!Number.isSafeInteger(size)) throw damagedArchiveError(`the size of ${name} cannot be read`);
 
   // Discard the hash of everything so far, so that the next hash only covers the contents of this file.
   bytes.digest();
-  return { size, writtenAt };
+  return { path, isRegularFile: type === REGULAR_FILE_TYPE, size, writtenAt };
 }
 
 function* readHeaderBlock(bytes: ByteReader, name: string) {
@@ -81,13 +87,13 @@ function* readHeaderBlock(bytes: ByteReader, name: string) {
     header.toString('latin1', start, end).replace(/\0.*/s, '');
   const readOctal = (field: HeaderField) => Number(`0o${readText(field)}`);
 
-  const checksum = computeChecksum(header);
-  if (checksum === EMPTY_HEADER_CHECKSUM) throw damagedArchiveError(`${name} is missing`);
-  if (checksum !== readOctal(HEADER_FIELDS.checksum))
+  if (header.every((byte) => byte === 0)) return undefined;
+  if (computeChecksum(header) !== readOctal(HEADER_FIELDS.checksum))
     throw damagedArchiveError(`the header of ${name} is damaged`);
 
+  const folder = readText(HEADER_FIELDS.namePrefix);
   return {
-    path: readText(HEADER_FIELDS.namePrefix) + readText(HEADER_FIELDS.name),
+    path: (folder && `${folder}/`) + readText(HEADER_FIELDS.name),
     type: readText(HEADER_FIELDS.type),
     size: readOctal(HEADER_FIELDS.size),
     writtenAt: new Date(readOctal(HEADER_FIELDS.modifiedAt) * 1000),

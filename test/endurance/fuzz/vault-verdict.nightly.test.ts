@@ -28,7 +28,7 @@ const RESTORES = isThorough ? 60 : 6;
 interface Judged {
   readonly how: Damage;
   readonly archive: Buffer;
-  /** Why we reject the archive, or undefined if we accept it. */
+  /** Why we reject the archive or cannot check it, or undefined if we accept it. */
   readonly ours: string | undefined;
   readonly inspect: boolean;
 }
@@ -45,6 +45,8 @@ const STRICTER = [
   /according to meta\.json|meta\.json cannot be read|has \d+ bytes/,
   // Go ignores blanks, and everything after the first record that it cannot read.
   /does not match SHA256SUMS|a record of state\.bin/,
+  // With forged checksums, damage can look like a newer format. We then make no claim about the contents.
+  /contents not checked/,
 ];
 
 let vault: VaultNode;
@@ -73,7 +75,7 @@ async function judge(cases: Damage[], worker: number): Promise<void> {
     const archive = damageArchive(original, how);
     await writeFile(file, archive);
     const ours = await verifyArchiveBuffer(archive).then(
-      () => undefined,
+      ({ unknownContents }) => (unknownContents.size > 0 ? 'contents not checked' : undefined),
       (error: unknown) => (hasCode(error, 'archive_corrupt') ? error.message : `threw ${String(error)}`),
     );
     judged.push({ how, archive, ours, inspect: await isAcceptedByInspect(file) });

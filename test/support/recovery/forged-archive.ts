@@ -117,6 +117,15 @@ export class ForgedArchive {
   }
 }
 
+/** Returns the SHA256SUMS.sealed that this node would write. */
+export function sealChecksums(sums: Buffer, { keys, threshold }: VaultNode): Buffer {
+  const [unsealKey] = combineKeys(
+    keys.map((key) => new Secret(key)),
+    threshold,
+  );
+  return encodeProtobufField(1, encrypt(unsealKey!, sums));
+}
+
 function encrypt(key: Buffer, text: Buffer | string, name = ''): Buffer {
   const nonce = randomBytes(12);
   const cipher = createCipheriv('aes-256-gcm', key, nonce).setAAD(Buffer.from(name));

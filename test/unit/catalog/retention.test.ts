@@ -51,6 +51,19 @@ describe('a retention plan', () => {
     ]);
   });
 
+  it('keeps the latest snapshot whose contents were checked, until there is a later one', () => {
+    const unchecked = (time: string) =>
+      snapshotAt(time, { manifest: { ...EXAMPLE_SUMMARY, unknown_contents: ['state.bin'] } });
+    const snapshots = [
+      unchecked('2026-01-04'),
+      unchecked('2026-01-03'),
+      snapshotAt('2026-01-02'),
+      snapshotAt('2026-01-01'),
+    ];
+    expect(keptNames(snapshots, { last: 1 })).toEqual(['2026-01-04', '2026-01-02']);
+    expect(keptNames([snapshotAt('2026-01-05'), ...snapshots], { last: 1 })).toEqual(['2026-01-05']);
+  });
+
   it('keeps what "within" kept at the time of a break', () => {
     const hoursAgo = (hours: number) => {
       const time = new Date(NOW.getTime() - hours * HOUR_MS);

@@ -12,6 +12,7 @@ const REQUIRED = {
     'A snapshot is verified before it becomes visible',
     'An alert if a snapshot is overdue or missing',
     'A destination never slows down Vault',
+    "A newer server doesn't stop backups",
     'Retention never deletes the latest verified snapshot',
     'No secret reaches a disk or a log',
   ],

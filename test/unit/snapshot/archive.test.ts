@@ -12,9 +12,9 @@ import {
   archiveMembers,
   buildArchive,
   initializedVaultEntries,
+  type StateEntry,
   stateRecords,
   type TarMember,
-  tarMember,
   varint,
 } from '../../support/fixtures/archive.ts';
 import { verifyArchiveBuffer } from '../../support/fixtures/verify-archive-buffer.ts';
@@ -70,6 +70,7 @@ it('returns the facts about an archive', async () => {
       ['core/seal-config', Buffer.from(String(sealConfig?.value))],
     ]),
     suspicious: [],
+    unknownContents: new Set(),
   });
 });
 
@@ -115,8 +116,65 @@ const INTACT: Readonly<Record<string, ArchiveOptions>> = {
 it.each(Object.entries(INTACT))('accepts an archive that %s', async (_what, options) => {
   const archive = buildArchive(options);
   const summary = await verifyArchiveBuffer(archive);
-  expect(summary.bytes).toBe(archive.length);
+  expect(summary).toMatchObject({ bytes: archive.length, unknownContents: new Set() });
   expect(await verifyArchiveBuffer(archive, 1001)).toEqual(summary);
+});
+
+const EXTRA = { name: 'plugins.bin', body: Buffer.alloc(20_000, 3) };
+const VERSION_2 = (stateBytes: number) => `{"Version":2,"Index":1,"Term":1,"Size":${stateBytes}}`;
+const withExtraAt = (position: number, extra: TarMember = EXTRA): ArchiveOptions => ({
+  extraMembers: [EXTRA],
+  members: (all) => all.toSpliced(2, 1).toSpliced(position, 0, extra),
+});
+const withEntries = (...entries: readonly StateEntry[]) => ({
+  entries: [...initializedVaultEntries(), ...entries],
+});
+
+const FROM_NEWER_SERVER: Readonly<Record<string, readonly [ArchiveOptions, unknownFile: string]>> = {
+  'a new first file': [withExtraAt(0), 'plugins.bin'],
+  'a new file after state.bin': [withExtraAt(2), 'plugins.bin'],
+  'a new last file': [withExtraAt(4), 'plugins.bin'],
+  'a new, empty file': [{ extraMembers: [{ name: 'db/a.bin', body: Buffer.alloc(0) }] }, 'db/a.bin'],
+  'a new kind of record': [{ state: Buffer.concat([record([0x22, 1, 7]), state.body]) }, 'state.bin'],
+  'a marker for another database': [withEntries({ key: '__DATABASE__:a', value: 'a' }), 'state.bin'],
+  'its seal in other records': [
+    {
+      entries: initializedVaultEntries().map(({ key, value }) => ({
+        key: key.replace(/^core\/(seal-config|hsm\/)/, 'core/seals/default/$1'),
+        value,
+      })),
+    },
+    'state.bin',
+  ],
+  'a later version': [{ metaText: VERSION_2(437) }, 'state.bin'],
+  'a later version without records': [
+    { metaText: VERSION_2(512), state: Buffer.alloc(512, 0xff) },
+    'state.bin',
+  ],
+};
+
+describe('an archive from a newer server', () => {
+  it.each(Object.entries(FROM_NEWER_SERVER))('is accepted with %s', async (_what, [options, unknownFile]) => {
+    const archive = buildArchive(options);
+    const summary = await verifyArchiveBuffer(archive);
+    expect(summary).toMatchObject({ unknownContents: new Set([unknownFile]), suspicious: [] });
+    expect(await verifyArchiveBuffer(archive, 7)).toEqual(summary);
+  });
+
+  it('is still suspicious if it lacks the keyring', async () => {
+    const entries = initializedVaultEntries().filter(({ key }) => key !== 'core/keyring');
+    expect(await verifyArchiveBuffer(buildArchive({ entries, extraMembers: [EXTRA] }))).toMatchObject({
+      suspicious: ['missing core/keyring'],
+    });
+  });
+
+  it('has the seal of its first database', async () => {
+    const options = withEntries(
+      { key: '__DATABASE__:a', value: 'a' },
+      { key: 'core/seal-config', value: '' },
+    );
+    expect(await verifyArchiveBuffer(buildArchive(options))).toMatchObject({ seal: { type: 'shamir' } });
+  });
 });
 
 it.each([1, 7, 511, 512, 513])('reads chunks of %i bytes', async (chunkBytes) => {
@@ -170,16 +228,48 @@ const DAMAGED: Readonly<Record<string, readonly [archive: Buffer, message: strin
     buildArchive({ tarEnd: Buffer.alloc(1025) }),
     'unexpected data after its last file',
   ],
-  'has a fifth file': [
+  'has a fifth file without a checksum': [
     withMembers(meta, state, sums, sealed, { name: 'x', body: Buffer.from('x') }),
+    'the unknown file "x" has no checksum',
+  ],
+  'has an empty fifth file without a checksum': [
+    withMembers(meta, { name: 'x', body: Buffer.alloc(0) }, state, sums, sealed),
+    'the unknown file "x" has no checksum',
+  ],
+  'has a changed fifth file': [
+    buildArchive(withExtraAt(2, { ...EXTRA, body: Buffer.alloc(20_000, 4) })),
+    'meta.json or state.bin or plugins.bin does not match SHA256SUMS',
+  ],
+  'has a fifth file twice': [
+    buildArchive({ extraMembers: [EXTRA, EXTRA] }),
+    'contains "plugins.bin" instead of SHA256SUMS',
+  ],
+  'has a fifth file that is a link': [
+    buildArchive(withExtraAt(4, { ...EXTRA, type: '2' })),
     'unexpected data after its last file',
   ],
-  'has an empty fifth file': [
+  'has a fifth file, and ends inside a record': [
+    buildArchive({ extraMembers: [EXTRA], state: state.body.subarray(0, -1) }),
+    UNREADABLE,
+  ],
+  'has too many files': [
     buildArchive({
-      tarEnd: Buffer.concat([tarMember({ name: 'x', body: Buffer.alloc(0) }), Buffer.alloc(512)]),
+      extraMembers: Array.from({ length: 101 }, (_, index) => ({ name: `${index}`, body: Buffer.alloc(0) })),
     }),
-    'unexpected data after its last file',
+    'has more than 100 unknown files',
   ],
+  'has another name for state.bin': [
+    withMembers(meta, { ...state, name: 'state.bim' }, sums, sealed),
+    'contains "SHA256SUMS" instead of state.bin',
+  ],
+  'has a later version, and a changed state': [
+    buildArchive({
+      metaText: VERSION_2(437),
+      members: (all) => all.with(1, { ...state, body: Buffer.alloc(437, 0xff) }),
+    }),
+    CHECKSUM_MISMATCH,
+  ],
+  'has a new kind of record that is broken': [withState(record([0x22, 9, 7])), UNREADABLE],
   'has a file twice': [
     withMembers(meta, meta, state, sums, sealed),
     'contains "meta.json" instead of state.bin',
@@ -215,8 +305,8 @@ const DAMAGED: Readonly<Record<string, readonly [archive: Buffer, message: strin
 
   'has a truncated meta.json': [buildArchive({ metaText: META.slice(0, -1) }), 'meta.json cannot be read'],
   'has a list in meta.json': [buildArchive({ metaText: '[]' }), 'meta.json cannot be read'],
-  'has an unknown version in meta.json': [
-    buildArchive({ metaText: META.replace('1', '2') }),
+  'has an invalid version in meta.json': [
+    buildArchive({ metaText: META.replace('1', '0') }),
     'meta.json cannot be read',
   ],
   'has no term': [buildArchive({ metaText: META.replace('"Term":1,', '') }), 'meta.json cannot be read'],

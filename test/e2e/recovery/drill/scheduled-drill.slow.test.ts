@@ -23,3 +23,19 @@ it('runs a restore drill on its schedule, and records it at the destination', as
   // The daemon has no unseal keys.
   expect(await directory.readRecord(record)).toMatchObject({ name, result: 'accepted, not opened' });
 });
+
+it('reports a scheduled drill that finds stale data, although no snapshot is overdue', async () => {
+  const directory = await SnapshotDirectory.create();
+  const drill = { server: await serverBinary(TESTED_SERVER), max_age: '1s' };
+  const host = await ProgramHost.create(vault, { ...directory.settings(), drill });
+  await host.takeSnapshot();
+  await host.configure({ drill_schedule: '2s' });
+
+  const daemon = host.startDaemon();
+  const { problems } = await host.untilStatus('a failed drill', (status) => status.problems.length > 0);
+  await stopDaemon(daemon);
+
+  expect(problems).toMatchObject([
+    { topic: 'drill', code: 'stale', message: expect.stringContaining('but drill.max_age is 1 s') },
+  ]);
+});

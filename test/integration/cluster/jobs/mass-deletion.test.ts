@@ -10,6 +10,7 @@ import { newCatalog } from '../../../../src/catalog/catalog.ts';
 import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
 import { findProblems } from '../../../../src/monitoring/problems/problems.ts';
+import { buildStatus } from '../../../../src/monitoring/status.ts';
 import { catalogName, timeOfFile } from '../../../../src/snapshot/name.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
 import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
@@ -64,6 +65,30 @@ async function runHours(fixture: ClusterFixture, hours: number): Promise<void> {
 
 const topicsOf = ({ state, clock }: ClusterFixture) =>
   findProblems(state, clock.now()).map(({ topic }) => topic);
+
+it('finds no mass deletion in snapshots from a newer server, but in the next one that it can check', async () => {
+  const clock = new FakeClock();
+  const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+  const fixture = await createClusterFixture([destinationOf(aws, { retain: { ...KEEP_ALL, last: 1 } })], {
+    clock,
+  });
+  fixture.vault.archive = archiveWith(100);
+  await runHours(fixture, 0.5);
+
+  // The secrets are no longer in state.bin.
+  fixture.vault.archive = buildArchive({ extraMembers: [{ name: 'secrets.bin', body: Buffer.from('x') }] });
+  await runHours(fixture, 30);
+  expect(topicsOf(fixture)).toEqual([]);
+  expect(snapshotTimesIn(aws)).toEqual(['2026-03-01T12:00', expect.stringMatching(/^2026-03-02T1[78]/)]);
+  expect(buildStatus([fixture.state], clock.now()).clusters[0]?.notes).toEqual([
+    'latest snapshot: checksums verified, but contents not checked: unknown format in secrets.bin',
+    expect.stringContaining('mass deletions are not detected'),
+  ]);
+
+  fixture.vault.archive = archiveWith(3);
+  await runHours(fixture, 1);
+  expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
+});
 
 describe('the last snapshot before a mass deletion', () => {
   it.each([

@@ -157,6 +157,7 @@ function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnap
     name,
     recipients,
     leastIndex: run.state.vault.index,
+    sealType: facts.seal_type,
     open: (readSignal) => vault!.openSnapshot(readSignal),
     async describe(summary, stored) {
       const mounts = await findMounts(run.cluster, summary, mountsBefore, run.signal);

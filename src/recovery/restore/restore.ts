@@ -296,7 +296,7 @@ async function readCurrentFingerprint({ recovery, target }: RestoreJob): Promise
   try {
     const request = { token, stallTimeoutMs: recovery.loaded.values.stall_timeout };
     const archive = await readSnapshot(server.server.withSingleConnection(), request, server.signal);
-    return (await verifyArchive(archive, { isFromVault: true })).sealFingerprint;
+    return (await verifyArchive(archive, { sealType: target.cluster.seal_type })).sealFingerprint;
   } catch (thrown) {
     throw explainSnapshotFailure(thrown, target, '');
   }

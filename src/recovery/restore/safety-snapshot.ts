@@ -133,7 +133,8 @@ async function saveWithoutDaemon(
   const describe: IncomingSnapshot['describe'] = async (summary, stored) =>
     await signManifest(makeManifest({ ...stored, ...run }, cluster, summary, mounts), signatures);
 
-  const received = await receive({ name, recipients, leastIndex, open, describe }, spools, signal);
+  const incoming = { name, recipients, leastIndex, sealType: cluster.seal_type, open, describe };
+  const received = await receive(incoming, spools, signal);
   try {
     // Ignore a fixed file name that the destination might have (`staticName`). Under that name, the safety
     // snapshot would overwrite the snapshot that we are about to restore.

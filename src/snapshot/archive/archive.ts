@@ -14,6 +14,7 @@
 
 import { createGunzip, type Gunzip } from 'node:zlib';
 import { type Content, releaseBuffer, StreamHash } from '../../base/async/chunks.ts';
+import { fieldOf } from '../../base/fields.ts';
 import { SnapshotError } from '../../errors.ts';
 import { ArchiveFindings, type ArchiveMeta, type OnRecord, readArchiveContents } from './archive-contents.ts';
 import { ByteReader } from './byte-reader.ts';
@@ -31,9 +32,10 @@ export interface ArchiveSummary extends Content, Omit<ArchiveFindings, 'meta' | 
 export interface VerifyArchiveOptions {
   readonly onRecord?: OnRecord | undefined;
   /**
-   * Whether the archive comes straight from Vault. If so, a missing end can mean that Vault's KMS has failed.
+   * The seal type of the server, if the archive comes straight from it. A missing end can then mean that its
+   * KMS has failed.
    */
-  readonly isFromVault?: boolean;
+  readonly sealType?: string | undefined;
   /** Is called with each compressed chunk before it is verified, so that the caller can save the archive. */
   readonly keep?: ((chunk: Uint8Array) => Promise<void>) | undefined;
 }
@@ -47,7 +49,7 @@ const GUNZIP_BUFFER_BYTES = 1024 * 1024;
 /** Reads a whole archive and returns its summary. Throws `archive_corrupt` if it is damaged or incomplete. */
 export async function verifyArchive(
   archive: AsyncIterable<Uint8Array>,
-  { onRecord, keep, isFromVault }: VerifyArchiveOptions = {},
+  { onRecord, keep, sealType }: VerifyArchiveOptions = {},
 ): Promise<ArchiveSummary> {
   const findings = new ArchiveFindings();
   const contents = new ByteReader((bytes) => readArchiveContents(bytes, findings, onRecord));
@@ -56,7 +58,6 @@ export async function verifyArchive(
   // The last four bytes of a gzip file are the size of its contents, modulo 2^32.
   let lastBytes = Buffer.alloc(4);
   let compressedBytes = 0;
-  let hasInputEnded = false;
 
   const parsing = parseDecompressed(gunzip, contents);
   // The error is thrown where `parsing` is awaited. Until then, it must not count as an unhandled rejection.
@@ -76,7 +77,6 @@ export async function verifyArchive(
       if (gunzip.bytesWritten < compressedBytes) throw damagedArchiveError('unexpected data after its end');
     }
 
-    hasInputEnded = true;
     gunzip.end();
     await parsing;
 
@@ -88,9 +88,17 @@ export async function verifyArchive(
       throw damagedArchiveError('unexpected data after its end');
     return { ...hash.end(), ...facts, meta, suspicious: [...missing] };
   } catch (error) {
-    const kmsFailure =
-      isFromVault && hasInputEnded ? detectKmsFailure(findings, contents.position) : undefined;
-    throw kmsFailure ?? error;
+    const isCutOff = error instanceof SnapshotError && fieldOf(error.cause, 'code') === 'Z_BUF_ERROR';
+    // Prefer the type in the archive, because old versions of Vault report "shamir" for their recovery keys.
+    const seal = sealType && (findings.seal?.type ?? sealType);
+    if (
+      isCutOff &&
+      seal &&
+      seal !== 'shamir' &&
+      endsBeforeSealing(findings, contents.position, compressedBytes)
+    )
+      throw kmsFailureError(seal);
+    throw error;
   } finally {
     gunzip.destroy();
   }
@@ -118,16 +126,24 @@ async function parseDecompressed(gunzip: Gunzip, contents: ByteReader): Promise<
  * buffers. That can be up to this many bytes from the end of state.bin.
  */
 const VAULT_BUFFER_BYTES = 128 * 1024;
+const GZIP_HEADER_BYTES = 10;
 
 /**
- * Returns an error that blames the KMS if an archive from a cluster with auto-unseal breaks off near its end.
- * Vault's last step is to encrypt the checksums with its KMS. If that fails, it stops sending without
- * reporting an error.
+ * Returns whether an incomplete archive ends where it would if the server could not encrypt the checksums.
+ * That is its last step, and needs the KMS. If it fails, the server stops sending without reporting an error.
  */
-function detectKmsFailure({ meta, seal }: ArchiveFindings, position: number): SnapshotError | undefined {
-  const isNearEnd = meta && position > meta.stateBytes - VAULT_BUFFER_BYTES;
-  if (!isNearEnd || !seal || seal.type === 'shamir') return undefined;
-  return new SnapshotError('archive_corrupt', `Vault cannot use its KMS key (${seal.type})`, {
+function endsBeforeSealing(
+  { meta, sealedSums }: ArchiveFindings,
+  position: number,
+  compressedBytes: number,
+): boolean {
+  // A small cluster fits into the buffers, so nothing but the header was sent.
+  if (meta === undefined) return compressedBytes === GZIP_HEADER_BYTES;
+  return position > meta.stateBytes - VAULT_BUFFER_BYTES && sealedSums.length === 0;
+}
+
+function kmsFailureError(sealType: string): SnapshotError {
+  return new SnapshotError('archive_corrupt', `Vault cannot use its KMS key (${sealType})`, {
     advice: 'check whether its deletion is scheduled, and cancel it. Do not restart or seal Vault',
   });
 }

@@ -95,6 +95,27 @@ it('encrypts the archive once for all destinations', async () => {
   await snapshot.close();
 });
 
+const KMS_FAILURE = 'Vault cannot use its KMS key (awskms)';
+const NOT_KMS = expect.stringMatching(/^archive: /);
+const KMS_ENTRIES = [
+  { key: 'core/seal-config', value: '{"type":"awskms","secret_shares":1,"secret_threshold":1}' },
+];
+const LARGE = buildArchive({ entries: KMS_ENTRIES, padStateTo: 1_000_000, level: 0 });
+
+it.each([
+  ['only has its gzip header, as in a small cluster', 'awskms', LARGE.subarray(0, 10), KMS_FAILURE],
+  ['ends shortly before its checksums', 'awskms', LARGE.subarray(0, -20_000), KMS_FAILURE],
+  ['only has its gzip header', 'shamir', LARGE.subarray(0, 10), NOT_KMS],
+  ['is empty', 'awskms', Buffer.alloc(0), NOT_KMS],
+  ['ends in the middle', 'awskms', LARGE.subarray(0, 500_000), NOT_KMS],
+  ['ends after its encrypted checksums', 'awskms', LARGE.subarray(0, -1), NOT_KMS],
+  ['has wrong checksums', 'awskms', buildArchive({ entries: KMS_ENTRIES, sumsText: 'wrong' }), NOT_KMS],
+])('only blames the KMS with evidence: an archive that %s (%s)', async (_what, sealType, archive, message) => {
+  const { snapshot } = await startReceiving({ sealType, open: async () => inChunks(archive) });
+  await expect(snapshot.verified).rejects.toMatchObject({ code: 'archive_corrupt', message });
+  await snapshot.close();
+});
+
 const CONNECTION_LOST = new SnapshotError('vault_error', 'vault: gone');
 const damaged = Buffer.from(ARCHIVE);
 damaged[ARCHIVE.length - 1]! ^= 1;

@@ -38,7 +38,7 @@ export async function unlockSnapshot(recovery: Recovery, snapshot: Snapshot): Pr
 
   const { kit, seal, sealedRecords } = replaceKms(snapshot.summary, unseal);
   if (kit === undefined) return checked;
-  print(`replacing the KMS with the emergency kit from ${kit.made_at.slice(0, 10)}`);
+  if (!kit.isTemporary) print(`replacing the KMS with the emergency kit from ${kit.made_at.slice(0, 10)}`);
   const summary = { ...snapshot.summary, seal, sealedRecords, sealFingerprint: undefined };
   return { ...checked, summary, seal, kit };
 }

@@ -28,6 +28,8 @@ export interface EmergencyKit {
    * The replacement for the record `core/seal-config`. It says how many recovery keys decrypt the root key.
    */
   readonly seal_config: Buffer;
+  /** Whether the running command has made the kit in memory, with the KMS. The operator does not know such a kit. */
+  readonly isTemporary?: boolean;
 }
 
 /** Everything that the operator has provided to decrypt snapshots. */
@@ -102,6 +104,14 @@ export function replaceKms(
     } catch (error) {
       if (!hasCode(error, 'wrong_unseal_keys', 'archive_corrupt')) throw error;
       const reason = formatMessage(error, 'archive');
+      if (kit.isTemporary)
+        throw new SnapshotError(
+          'wrong_unseal_keys',
+          `does not open with the root key of the first snapshot: ${reason}`,
+          {
+            advice: 'add --before TIME to start with this snapshot, so that the KMS opens it',
+          },
+        );
       failures.push(`the emergency kit of "${kit.cluster}" from ${kit.made_at.slice(0, 10)}: ${reason}`);
     }
   }

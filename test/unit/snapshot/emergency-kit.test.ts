@@ -52,6 +52,15 @@ it('finds the kit that opens a snapshot, and explains why the others do not', ()
   );
 });
 
+it('does not mention a kit that the command has made by itself, if a snapshot has another root key', () => {
+  const recoveryKey = randomBytes(32);
+  const kits = [{ ...makeKit('shop', randomBytes(32), recoveryKey), isTemporary: true }];
+  const keys = [new Secret(recoveryKey.toString('base64'))];
+  expect(() => replaceKms(snapshotWith(randomBytes(32)), { keys, kits })).toThrow(
+    /^does not open with the root key of the first snapshot: its keyring has another root key$/,
+  );
+});
+
 it('uses the kit even if the server has encrypted its seal configuration', () => {
   const [rootKey, recoveryKey] = [randomBytes(32), randomBytes(32)];
   const archive = { ...snapshotWith(rootKey), seal: undefined };

@@ -36,11 +36,18 @@ const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
 };
 
 /** Causes that share their error code with others, but that a caller must tell apart. */
-type Condition = 'invalid token' | 'lost version' | 'no network' | 'not JSON' | 'response too long';
+type Condition =
+  | 'invalid token'
+  | 'lost version'
+  | 'no network'
+  | 'not JSON'
+  | 'other seal key'
+  | 'response too long';
 
 const CONDITIONS: readonly (readonly [pattern: RegExp, Condition])[] = [
   [/invalid token/, 'invalid token'],
   [/could not find version data/, 'lost version'],
+  [/could not verify hash file/, 'other seal key'],
   [/\bdial (tcp|udp|unix)\b|network is unreachable|connection refused/i, 'no network'],
 ];
 

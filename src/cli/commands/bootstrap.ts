@@ -2,7 +2,7 @@
 // describes its outcome.
 
 import { type BootstrapOutcome, bootstrapCluster, withNewNodes } from '../../recovery/bootstrap/bootstrap.ts';
-import type { BootstrapOptions } from '../../recovery/bootstrap/restore-selected.ts';
+import type { BootstrapOptions, KeyCheck } from '../../recovery/bootstrap/restore-selected.ts';
 import type { Snapshot } from '../../recovery/select/choose.ts';
 import { forEachCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
@@ -31,14 +31,37 @@ export async function run(context: CommandContext): Promise<Result | number> {
   );
 }
 
+const DRY_RUN_RESULTS: Readonly<
+  Record<KeyCheck, { readonly result: string; readonly summary?: readonly string[] }>
+> = {
+  'keys are valid': { result: 'would be restored' },
+  'too few keys': {
+    result: 'would be restored',
+    summary: ['not checked: the unseal keys. Without enough of them, the server stays sealed: add --keys -'],
+  },
+  'unknown format': {
+    result: 'would be restored',
+    summary: ['not checked: the unseal keys, because the snapshot is from a newer server'],
+  },
+  'needs its KMS': {
+    result: 'would be restored if its KMS can decrypt it',
+    summary: [
+      "not checked: whether the server can use the source cluster's KMS key. " +
+        'Without --dry-run, the server tests that before it applies the snapshot',
+    ],
+  },
+};
+
 function describeOutcome(outcome: BootstrapOutcome, address: string): Result {
   if (outcome.state === 'nothing to do')
     return { rows: [{ result: 'nothing to do', why: outcome.reason }], problems: [] };
 
   const { name, destination, takenAt } = outcome.snapshot;
   const row = { name, at: destination?.storage.name, taken: takenAt.toISOString(), server: address };
-  if (outcome.state === 'would be restored')
-    return { rows: [{ ...row, result: 'would be restored' }], problems: [] };
+  if (outcome.state === 'would be restored') {
+    const { result, ...notes } = DRY_RUN_RESULTS[outcome.keyCheck];
+    return { ...notes, rows: [{ ...row, result }], problems: [] };
+  }
 
   const steps = listNextSteps(outcome.snapshot).map((step, index) => `${index + 1}. ${step}`);
   return {

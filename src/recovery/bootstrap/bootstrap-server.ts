@@ -15,6 +15,7 @@ import { poll, systemClock, trackDuration } from '../../base/time/clock.ts';
 import { ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
+import { hasCondition } from '../../vault/errors.ts';
 import { isOlderVersion, type RecoveryServer } from '../recovery-server.ts';
 import type { Snapshot } from '../select/choose.ts';
 import { findLeadingNode } from './peers.ts';
@@ -38,8 +39,10 @@ interface BootstrapSettings {
   /** The other new nodes. With auto-unseal, they can join before the restore, and can become the leader. */
   readonly peers?: readonly RecoveryServer[];
   readonly checkSoftware?: SoftwareCheck;
+  /** What to do if the server's KMS cannot decrypt the snapshot. */
+  readonly kmsAdvice: string;
   /** Shows a line to the operator. It is undefined for an isolated server, which nobody could restart. */
-  readonly print?: (line: string) => void;
+  readonly print?: ((line: string) => void) | undefined;
 }
 
 interface Nodes {
@@ -80,7 +83,7 @@ export async function checkServer(
 export async function bootstrapServer(
   server: RecoveryServer,
   snapshot: Snapshot,
-  { keys, progressPath, peers = [], checkSoftware, print }: BootstrapSettings,
+  { keys, progressPath, peers = [], checkSoftware, kmsAdvice, print }: BootstrapSettings,
 ): Promise<void> {
   const nodes = { server, peers };
   requireMatchingSeal(server, await awaitSealStatus(server), snapshot.seal?.type);
@@ -94,7 +97,7 @@ export async function bootstrapServer(
     requireRecentVersion(server, snapshot, software);
     checkSoftware?.(software);
     await awaitJoiningPeers(nodes, snapshot, temporaryKeys.token);
-    await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys, print);
+    await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys, { kmsAdvice, print });
   }
 
   await unsealRestoredServer(nodes, snapshot, keys, temporaryKeys);
@@ -147,13 +150,18 @@ const OTHER_SEAL_ADVICE =
   'use the "seal" stanza of the cluster, for an isolated server in "drill.seal_file". ' +
   'If its KMS key is lost, use none, and add --keys FILE with the emergency kit';
 
-/** Throws unless the server and the snapshot both use Shamir keys, or both use auto-unseal. */
+/** None of these can decrypt for another. Other types, such as `multiseal`, do not say which KMS they use. */
+const KMS_TYPES = ['alicloudkms', 'awskms', 'azurekeyvault', 'gcpckms', 'ocikms', 'transit'];
+
+/** Throws unless the server and the snapshot both use Shamir keys, or might both use the same KMS. */
 function requireMatchingSeal(
   server: RecoveryServer,
   { type: serverSeal }: api.SealStatus,
   snapshotSeal: string | undefined,
 ): void {
-  if ((serverSeal === 'shamir') === (snapshotSeal === 'shamir')) return;
+  const seals = [serverSeal, snapshotSeal ?? ''];
+  const mustBeEqual = seals.includes('shamir') || seals.every((type) => KMS_TYPES.includes(type));
+  if (!mustBeEqual || serverSeal === snapshotSeal) return;
   const fact = `its seal is ${serverSeal}, but the snapshot needs ${snapshotSeal ?? 'a KMS'}`;
   throw server.makeError('refused', fact, OTHER_SEAL_ADVICE);
 }
@@ -321,10 +329,16 @@ async function uploadAndAwaitRestore(
   { server, peers }: Nodes,
   snapshot: Snapshot,
   temporaryKeys: TemporaryKeys,
-  print: BootstrapSettings['print'],
+  { kmsAdvice, print }: Pick<BootstrapSettings, 'kmsAdvice' | 'print'>,
 ): Promise<void> {
   const leader = await findLeadingNode(server, peers);
-  const { failure } = await leader.upload(snapshot, temporaryKeys.token, 'other keys');
+  // The temporary Shamir keys never match a snapshot, so such a restore must be forced. With auto-unseal, it
+  // is not forced, so that the server first tests whether its KMS can decrypt the snapshot. Otherwise, it
+  // would apply the snapshot and never unseal.
+  const accepts = snapshot.seal?.type === 'shamir' ? 'other keys' : 'only its own keys';
+  const { failure } = await leader.upload(snapshot, temporaryKeys.token, accepts);
+  if (hasCondition(failure, 'other seal key'))
+    throw leader.makeError('restore_failed', 'its KMS cannot decrypt the snapshot', kmsAdvice);
 
   const trackEmpty = trackDuration(systemClock);
   const explainFailure = () => failure ?? notAppliedError(leader);
@@ -346,9 +360,6 @@ function notAppliedError(server: RecoveryServer): SnapshotError {
   return server.makeError('restore_failed', 'did not apply the snapshot', advice);
 }
 
-const OTHER_KMS_ADVICE =
-  'set the right key in its "seal" stanza, empty its data directory, and run this again';
-
 async function unsealRestoredServer(
   nodes: Nodes,
   snapshot: Snapshot,
@@ -361,7 +372,7 @@ async function unsealRestoredServer(
   const usesShamir = status.type === 'shamir';
   if (status.sealed && usesShamir) await enterUnsealKeys(server, status, snapshot, keys);
 
-  const leader = await awaitActiveNode(nodes, usesShamir);
+  const leader = await awaitActiveNode(nodes);
   if (!usesShamir) {
     // A restart also seals such a server for a moment. After that, it would still be the temporary cluster.
     const tokenState = await ignoreFailure(leader.checkToken(temporaryKeys.token), server.signal);
@@ -391,21 +402,22 @@ async function enterUnsealKeys(
     throw server.makeError('wrong_unseal_keys', `wrong unseal keys: needs ${neededKeys}`);
 }
 
+const RESTART_ADVICE = `${CHECK_LOG_ADVICE} for the cause, then restart it and run this again`;
+
 /** Waits for an active node, and returns it. If the server has restarted, a peer can win the election. */
-async function awaitActiveNode({ server, peers }: Nodes, usesShamir: boolean): Promise<RecoveryServer> {
-  let wasLastSeenUnsealed = false;
+async function awaitActiveNode({ server, peers }: Nodes): Promise<RecoveryServer> {
+  let status: api.SealStatus | undefined;
   const findActiveNode = async () => {
     const leader = await findLeadingNode(server, peers);
     if (await leader.isActive()) return leader;
-    const status = await server.status();
-    if (status) wasLastSeenUnsealed = !status.sealed;
+    status = await server.status();
     server.throwIfRemoved(status);
     return undefined;
   };
   const timeoutError = () => {
-    if (usesShamir || wasLastSeenUnsealed) return notActiveError(server);
-    const fact = "stays sealed: its KMS key is not the source cluster's";
-    return server.makeError('restore_failed', fact, OTHER_KMS_ADVICE);
+    if (status === undefined) return server.makeError('restore_failed', 'stopped responding', RESTART_ADVICE);
+    if (isWaitingForKms(status)) return server.makeError('restore_failed', 'stays sealed', RESTART_ADVICE);
+    return notActiveError(server);
   };
   return await server.pollUntil(findActiveNode, READY_TIMEOUT_MS, timeoutError);
 }

@@ -43,8 +43,11 @@ export interface BootstrapJob {
   beforeRestore?(snapshot: Snapshot): Promise<void>;
 }
 
+/** What is known before the restore about whether the server will unseal. Only the server can test its KMS. */
+export type KeyCheck = 'keys are valid' | 'too few keys' | 'unknown format' | 'needs its KMS';
+
 export type BootstrapResult =
-  | { readonly state: 'would be restored'; readonly snapshot: Snapshot }
+  | { readonly state: 'would be restored'; readonly snapshot: Snapshot; readonly keyCheck: KeyCheck }
   | { readonly state: 'restored'; readonly snapshot: Snapshot; readonly seconds: number };
 
 /**
@@ -69,8 +72,8 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
 
     const withKeys = await getKeys(recovery, verified);
     const snapshot = await unlockSnapshot(withKeys, verified);
-    tryKeys(withKeys, snapshot);
-    if (options.dryRun) return { state: 'would be restored', snapshot };
+    const keyCheck = tryKeys(withKeys, snapshot);
+    if (options.dryRun) return { state: 'would be restored', snapshot, keyCheck };
 
     await job.beforeRestore?.(snapshot);
     try {
@@ -120,10 +123,12 @@ function makeChoiceRules(
  * Throws if the keys are wrong, which would otherwise only be noticed after the restore. Too few keys are no
  * error: the operator can unseal the server afterwards.
  */
-function tryKeys({ unseal: { keys } }: Recovery, { summary }: Snapshot): void {
-  if (hasUnknownSeal(summary)) return;
-  const { type = 'shamir', threshold = 1 } = summary.seal ?? {};
-  if (type === 'shamir' && keys.length >= threshold) openBarrier(summary, keys);
+function tryKeys({ unseal: { keys } }: Recovery, { summary, seal }: Snapshot): KeyCheck {
+  if (seal?.type !== 'shamir') return 'needs its KMS';
+  if (keys.length < seal.threshold) return 'too few keys';
+  if (hasUnknownSeal(summary)) return 'unknown format';
+  openBarrier(summary, keys);
+  return 'keys are valid';
 }
 
 function makeProductCheck({ manifest }: Snapshot, options: BootstrapOptions): SoftwareCheck {
@@ -163,12 +168,24 @@ async function checkSourceCluster({ recovery, options }: BootstrapJob, { summary
   if (!(await recovery.confirm('Continue?'))) throw new SnapshotError('refused', 'not confirmed', { advice });
 }
 
+const KMS_ADVICE =
+  "check that the server can decrypt with the source cluster's KMS key, then run this again. " +
+  'If you change its "seal" stanza, also empty its data directory. ' +
+  'If the key is lost, remove the stanza, and add --keys FILE with the emergency kit';
+
 async function restoreAndUnseal(
   { recovery, server, peers, progressPath, options }: BootstrapJob,
   snapshot: Snapshot,
 ): Promise<void> {
   const checkSoftware = makeProductCheck(snapshot, options);
-  const settings = { keys: recovery.unseal.keys, progressPath, peers, checkSoftware, print: recovery.print };
+  const settings = {
+    keys: recovery.unseal.keys,
+    progressPath,
+    peers,
+    checkSoftware,
+    kmsAdvice: KMS_ADVICE,
+    print: recovery.print,
+  };
   try {
     await bootstrapServer(server, snapshot, settings);
   } catch (error) {

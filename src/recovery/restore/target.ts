@@ -210,7 +210,7 @@ function readClusterIdWithKeys(
 }
 
 async function readClusterIdWithKms(recovery: Recovery, snapshot: Snapshot): Promise<string> {
-  recovery.print('the KMS key has changed: opening the snapshot in an isolated server to read its ID');
+  recovery.print('opening the snapshot in an isolated server to check that it is from this cluster');
   const readId = async ({ server }: OpenedSnapshot) => (await server.describe()).cluster_id;
   return await withOpenedSnapshot(recovery, snapshot, readId);
 }

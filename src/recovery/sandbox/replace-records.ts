@@ -20,7 +20,7 @@ type Records = ReadonlyMap<string, Buffer>;
 
 /**
  * Returns a copy of the snapshot archive in which `records` replace the storage entries with the same keys. A
- * server only accepts that copy through `snapshot-force`, the endpoint that a bootstrap uses.
+ * server only accepts that copy through `snapshot-force`, which a bootstrap with a kit uses.
  */
 export function replaceRecords(
   archive: AsyncIterable<Uint8Array>,

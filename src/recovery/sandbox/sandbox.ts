@@ -75,6 +75,10 @@ interface ServerNeeds {
   readonly extra: string;
 }
 
+const KMS_ADVICE =
+  'check that the "seal" stanza in "drill.seal_file" names the KMS key of the cluster, ' +
+  'and that its credentials can decrypt with that key. If the key is lost, add --keys FILE with the emergency kit';
+
 export async function withOpenedSnapshot<Result>(
   recovery: Recovery,
   snapshot: Snapshot,
@@ -85,7 +89,11 @@ export async function withOpenedSnapshot<Result>(
   const needs = { ...findServerNeeds(snapshot), extra: extraConfig };
   try {
     return await withEmptyServer(recovery, needs, async ({ server, directory, binary }) => {
-      await bootstrapServer(server, snapshot, { keys, progressPath: `${directory}/progress` });
+      await bootstrapServer(server, snapshot, {
+        keys,
+        progressPath: `${directory}/progress`,
+        kmsAdvice: KMS_ADVICE,
+      });
       const logIn = () => (keys.length > 0 ? server.makeRootToken(keys) : logInWithoutKeys(recovery, server));
       return await work({ server, directory, binary, logIn });
     });
@@ -176,7 +184,11 @@ async function withOwnServer<Result>(
       { directory, ownCommand: host.command },
       (reason) => serverFailure.abort(reason),
     );
-    await awaitEmptyServer(server, 'check that this host has enough memory');
+    // A server with auto-unseal only starts to listen after its KMS has responded.
+    const advice = needsKms
+      ? 'check that the KMS in "drill.seal_file" responds to this host, because the server waits for it'
+      : 'check that this host has enough memory';
+    await awaitEmptyServer(server, advice);
     return await work({ server, directory, binary });
   } catch (error) {
     // The caught error might only be a symptom. Throw the underlying cause instead, if there is any: the
@@ -233,7 +245,10 @@ async function withExternalServer<Result>(
       connection.endpoint.host,
       findForbiddenAddresses(recovery, servers, allowedAddresses),
     );
-    await awaitEmptyServer(server, 'start this server');
+    await awaitEmptyServer(
+      server,
+      needsKms ? 'start this server and check that its KMS responds' : 'start this server',
+    );
     hasWorkStarted = true;
     return await work({ server, directory, binary: undefined });
   } catch (error) {

@@ -237,7 +237,7 @@ itConcurrent(
 
 for (const { path, report } of [
   { path: 'sys/init', report: /is initialized, but this bootstrap has no keys for it/ },
-  { path: 'raft/snapshot-force', report: /^nothing to do: \S+ already has the snapshot/ },
+  { path: 'raft/snapshot', report: /^nothing to do: \S+ already has the snapshot/ },
 ])
   itConcurrent(`reports the node's state after kill -9 before the response to ${path}`, async () => {
     const node = await startNode('new');

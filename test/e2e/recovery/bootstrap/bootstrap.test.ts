@@ -369,6 +369,14 @@ itConcurrent('reports its result even if it cannot clean up, because the disk ha
   expect(await bootstrap('--dry-run')).toMatchObject({ code: 0, rows: [{ result: 'would be restored' }] });
 });
 
+itConcurrent('says that a dry run without unseal keys has not checked them', async () => {
+  const { bootstrap } = await prepareHost(await startEmptyServer(), { recovery: {} });
+  expect(await bootstrap('--dry-run')).toMatchObject({
+    code: 0,
+    summary: [expect.stringMatching(/^not checked: the unseal keys/)],
+  });
+});
+
 for (const lastPath of ['raft/snapshot-force', 'sys/health'])
   itConcurrent(`stops waiting if the source cluster has removed the server: after ${lastPath}`, async () => {
     const server = await startEmptyServer();

@@ -31,7 +31,11 @@ export const CORE_TESTS = [
  * `.ci/run` always runs these tests on HashiCorp Vault. Do not add a test that restores a cluster with
  * autopilot, such as bootstrap-sidecar.slow.test.ts, because Vault 1.21 occasionally deadlocks there.
  */
-export const VAULT_TESTS = [...CORE_TESTS, 'test/system/recovery/drill.test.ts'];
+export const VAULT_TESTS = [
+  ...CORE_TESTS,
+  'test/system/recovery/drill.test.ts',
+  'test/system/recovery/aws-kms.test.ts',
+];
 
 /** `.ci/run` always runs these tests as root. */
 export const ROOT_TESTS = [
@@ -249,7 +253,6 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
   drill: {
     tests: [
       'test/e2e/recovery/drill/*.slow.test.ts',
-      'test/system/recovery/aws-kms.test.ts',
       'test/system/recovery/cloud-identities.test.ts',
       'test/system/recovery/drill.test.ts',
       'test/system/recovery/forbidden-isolation.test.ts',
@@ -265,6 +268,27 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
       'src/snapshot/barrier/emergency-kit.ts',
       'test/system/recovery/fake-clouds.ts',
       ...RECOVERY_FIXTURES,
+    ],
+  },
+  'aws-kms': {
+    tests: [
+      'test/system/recovery/aws-kms.test.ts',
+      'test/system/recovery/aws-kms-failures.test.ts',
+      'test/system/recovery/aws-kms-recovery.test.ts',
+    ],
+    covers: [
+      'src/cli/commands/bootstrap.ts',
+      'src/cli/commands/emergency-kit.ts',
+      'src/recovery/*.ts',
+      'src/recovery/bootstrap',
+      'src/recovery/restore',
+      'src/recovery/sandbox',
+      'src/snapshot/archive/archive.ts',
+      'src/snapshot/barrier/emergency-kit.ts',
+      'test/support/fixtures/recovery-fixture.ts',
+      'test/support/servers/storage/moto.ts',
+      'test/support/servers/vault/aws-kms.ts',
+      'test/system/recovery/aws-kms-host.ts',
     ],
   },
 

@@ -1,13 +1,11 @@
-// Tests recoveries of a real Vault with `seal "awskms"`. The emulator moto stands in for AWS.
+// Tests a snapshot and a drill on a real Vault with `seal "awskms"`. The emulator moto stands in for AWS. This file
+// runs for every change, so keep it short. The other commands are in aws-kms-recovery.test.ts.
 
-import { writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
 import { afterAll, expect, it } from 'vitest';
-import { createRecoveryFixture } from '../../support/fixtures/recovery-fixture.ts';
-import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { Moto } from '../../support/servers/storage/moto.ts';
 import { awsKmsStanza, startAwsKmsVault } from '../../support/servers/vault/aws-kms.ts';
 import { removeVault } from '../../support/servers/vault/vault.ts';
+import { prepareHost } from './aws-kms-host.ts';
 
 const moto = await Moto.start();
 afterAll(() => moto.stop());
@@ -15,12 +13,13 @@ const stanza = awsKmsStanza(moto.endpoint, await moto.createKmsKey());
 const source = await startAwsKmsVault(stanza);
 afterAll(() => removeVault(source));
 
-it('takes a snapshot and drills it', async () => {
-  const seal_file = join(await scratchDirectory(), 'seal.hcl');
-  await writeFile(seal_file, stanza, { mode: 0o600 });
-  const drill = { server: source.settings.binary, seal_file, allow: [new URL(moto.endpoint).host] };
-  const fixture = await createRecoveryFixture(source, { drill });
-  await fixture.take();
-  const result = await fixture.call(['drill', '--json', '--config', fixture.config]);
-  expect(result, JSON.stringify(result)).toMatchObject({ code: 0, problems: [] });
+it('takes a snapshot of a cluster with AWS KMS, and opens it in a drill with the same KMS key', async () => {
+  const host = await prepareHost(source, stanza);
+  await host.take();
+  const drilled = await host.run('drill');
+  expect(drilled, drilled.stderr).toMatchObject({
+    code: 0,
+    rows: [{ result: 'restored and read' }],
+    problems: [],
+  });
 });

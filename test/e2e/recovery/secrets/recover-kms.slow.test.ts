@@ -82,7 +82,9 @@ it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or 
   await kms.kill();
   await deleteSecret();
   const { problems } = await fixture.call(['drill', '--json', '--config', fixture.config]);
-  expect(problems[0]?.message).toMatch(/^isolated server: Error (configuring|parsing) seal [^\n]+$/i);
+  expect(problems[0]?.message).toMatch(
+    /^isolated server: cannot reach the KMS at localhost:\d+: connection refused \(ECONNREFUSED\)$/,
+  );
   const withKit = ['--keys', kit];
   const recovered = await call('recover', 'app/secret', ...withKit);
   expect(recovered, recovered.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });

@@ -168,6 +168,13 @@ describe('an archive from a newer server', () => {
     });
   });
 
+  it('is not blamed on the KMS if a file has no checksum', async () => {
+    const archive = buildArchive({ entries: [], members: (all) => [...all, EXTRA] });
+    await expect(verifyArchiveBuffer(archive, undefined, { sealType: 'awskms' })).rejects.toMatchObject({
+      message: 'archive: the unknown file "plugins.bin" has no checksum',
+    });
+  });
+
   it('has the seal of its first database', async () => {
     const options = withEntries(
       { key: '__DATABASE__:a', value: 'a' },

@@ -11,6 +11,7 @@
 
 import { hash } from 'node:crypto';
 import * as v from 'valibot';
+import { isRecord } from '../../base/fields.ts';
 import { Count, parseJson, tryParse } from '../../base/schema.ts';
 import { SnapshotError } from '../../errors.ts';
 import { toWord } from '../record-fields.ts';
@@ -416,8 +417,10 @@ const RaftServerSchema = v.object({
 });
 
 function parseMeta(text: string, writtenAt: Date): ArchiveMeta & { readonly version: number } {
-  const meta = tryParse(MetaSchema, parseJson(text));
-  if (!meta || Number.isNaN(writtenAt.getTime())) throw damagedArchiveError('meta.json cannot be read');
+  const json = parseJson(text);
+  const meta = tryParse(MetaSchema, json);
+  if (!meta || hasSecondVersion(json) || Number.isNaN(writtenAt.getTime()))
+    throw damagedArchiveError('meta.json cannot be read');
 
   const servers: ArchiveMeta['servers'][number][] = [];
   for (const entry of meta.Configuration.Servers) {
@@ -434,4 +437,12 @@ function parseMeta(text: string, writtenAt: Date): ArchiveMeta & { readonly vers
     servers,
     writtenAt,
   };
+}
+
+/**
+ * Go ignores the case of field names. With `{"Version": 2, "version": 1}`, a server would restore a forged
+ * archive that we exempt from the forgery check, because it seems to be from a newer server.
+ */
+function hasSecondVersion(meta: unknown): boolean {
+  return isRecord(meta) && Object.keys(meta).filter((name) => name.toUpperCase() === 'VERSION').length > 1;
 }

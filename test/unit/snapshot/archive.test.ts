@@ -316,6 +316,10 @@ const DAMAGED: Readonly<Record<string, readonly [archive: Buffer, message: strin
     buildArchive({ metaText: META.replace('1', '0') }),
     'meta.json cannot be read',
   ],
+  'has a later version that Go would override with another spelling': [
+    buildArchive({ metaText: VERSION_2(437).replace('}', ',"version":1}') }),
+    'meta.json cannot be read',
+  ],
   'has no term': [buildArchive({ metaText: META.replace('"Term":1,', '') }), 'meta.json cannot be read'],
   'has a wrong size in meta.json': [
     buildArchive({ metaSize: 436 }),

@@ -56,7 +56,8 @@ export function mightContainSecret(text: string, variable: KeyVariable): boolean
   const value = parseValue(text, variable);
   const { definition } = variable;
   if (value === undefined || /:\/\/[^/]*@/.test(text)) return true;
-  if (!definition) return typeof value !== 'string' || variable.path.includes('file_encryption_pass');
+  // Without a definition, only a plain name is safe. Other text might be a whole group, even if it is not JSON.
+  if (!definition) return !/^[\w./-]+$/.test(text.trim()) || variable.path.includes('file_encryption_pass');
   if ([value].flat().every((item) => tryOrUndefined(() => parseReference(item)))) return false;
   // These formats do not accept the secret itself, but it is an easy mistake to put it there.
   if (definition.format === 'keyFile' || definition.format === 'references') return !text.startsWith('/');

@@ -278,6 +278,9 @@ it.each([
   ['RECOVERY_SHARES', '["hunter2"]', true],
   ['NOTIFY_WEBHOOK', '{"url": "https://example.com/hunter2"}', true],
   ['AWS_STORAGE', '{"secret_access_key": "hunter2"}', true],
+  ['AWS_STORAGE', `'{"secret_access_key": "hunter2"}'`, true],
+  ['NOTIFY', 'https://example.com/hunter2', true],
+  ['K8S_AUTH_PATH', 'teams/k8s-prod', false],
   ['AWS_STORAGE_S3_ENDPOINT', 'https://user:hunter2@example.com', true],
 ])('knows whether %s=%s might contain a secret', (name, text, expected) => {
   const variable = VARIABLES.find((known) => known.name === `VAULT_SNAPSHOTD_${name}`)!;

@@ -8,7 +8,7 @@ path "sys/storage/raft/snapshot" {
   capabilities = ["read"]
 }
 
-# When the daemon's AppRole secret ID expires, for an alert a week ahead. It only describes secret IDs that the caller
+# Lets the daemon warn you before its AppRole secret ID expires. The lookup only describes secret IDs that the caller
 # already has. If your role or its mount has another name, change the path.
 path "auth/approle/role/vault-snapshotd/secret-id/lookup" {
   capabilities = ["update"]

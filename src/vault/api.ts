@@ -128,7 +128,7 @@ const TokenLookupResponse = v.object({
     /** When the token was created, in seconds since 1970. */
     creation_time: v.optional(SecondsSchema, 0),
     explicit_max_ttl: v.optional(SecondsSchema, 0),
-    /** The endpoint that has created the token, such as `auth/token/create` or `auth/approle/login`. */
+    /** The endpoint that created the token, such as `auth/token/create` or `auth/approle/login`. */
     path: v.optional(v.string(), ''),
     period: v.optional(SecondsSchema, 0),
     renewable: v.optional(v.boolean(), false),

@@ -34,8 +34,8 @@ function describeLatestBreak({ catalog }: DestinationState, now: Date): string |
 }
 
 /**
- * Says that the latest snapshot is from a newer server. That is no problem, because the snapshots are intact,
- * and there might be no update yet that could end an alert.
+ * Says that the latest snapshot is from a newer server. This is not an alert, because the snapshots are
+ * intact, and there might be no update yet that could resolve it.
  */
 export function describeUncheckedContents({ destinations }: ClusterState): readonly string[] {
   const files = lastSnapshot(destinations)?.manifest?.unknown_contents;

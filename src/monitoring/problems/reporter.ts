@@ -2,7 +2,7 @@
 // can find the same problem, but the operator should get one alert.
 //
 // - Each node reports the problems that only it can see, such as its clock, its token or its local disk.
-//   About a credential that still works, the leader goes first, because the nodes often share it.
+//   If a credential is about to expire, the leader alerts first, because the nodes often share it.
 // - The leader's daemon reports the problems of the cluster, because it sees their cause. So does a watcher,
 //   which monitors the destinations from another host.
 // - The standbys only report the problems of the cluster if the leader's daemon seems to have stopped.

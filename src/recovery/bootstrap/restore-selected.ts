@@ -43,7 +43,7 @@ export interface BootstrapJob {
   beforeRestore?(snapshot: Snapshot): Promise<void>;
 }
 
-/** What is known before the restore about whether the server will unseal. Only the server can test its KMS. */
+/** Whether the server will unseal, as far as we know before the restore. Only the server can test its KMS. */
 export type KeyCheck = 'keys are valid' | 'too few keys' | 'unknown format' | 'needs its KMS';
 
 export type BootstrapResult =

@@ -54,7 +54,7 @@ export function* readSmallFile(bytes: ByteReader, { path, size, writtenAt }: Tar
 
 /**
  * Reads the header of the next file, or returns undefined for the first empty block at the end of the archive.
- * `name` is how errors call that file. Once the caller has read the contents, `bytes.digest()` returns their
+ * Errors refer to that file as `name`. Once the caller has read the contents, `bytes.digest()` returns their
  * SHA-256.
  */
 export function* readTarHeader(bytes: ByteReader, name: string): Generator<void, TarHeader | undefined> {

@@ -38,7 +38,7 @@ export const CredentialStateSchema = v.object({
   reason: v.optional(v.string()),
   /** When the credential stops working, in spite of all renewals. */
   expires_at: v.optional(DateString),
-  /** From when on the credential is a problem. This can be in the future. */
+  /** When the credential becomes a problem. This can be in the future. */
   warn_at: v.optional(DateString),
   /** The path at which the token has to look up the secret ID, if it lacks that permission. */
   lookup_path: v.optional(v.string()),

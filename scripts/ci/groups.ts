@@ -327,7 +327,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
       '.dockerignore',
       'package-lock.json',
       'scripts/binary.ts',
-      'scripts/bundle.ts',
+      'scripts/bundle/bundle.ts',
       'scripts/package.ts',
       'scripts/package',
       '.github/workflows/release.yaml',

@@ -20,7 +20,7 @@ import { DRIVERS } from '../../storage/drivers/drivers.ts';
 
 /** The variables of root that the other user gets, because they are not secret. */
 const PUBLIC_VARIABLES = [
-  /^(PATH|LANG|LC_\w+|TZ|TERM|NO_COLOR|MALLOC_TRIM_THRESHOLD_)$/,
+  /^(PATH|LANG|LC_\w+|TZ|TERM|NO_COLOR)$/,
   // These connect the daemon with its supervisor.
   /^(JOURNAL_STREAM|NOTIFY_SOCKET|WATCHDOG_USEC|INVOCATION_ID|KUBERNETES_SERVICE_HOST)$/,
   // These say where the servers are, and how to recognize them.

@@ -46,7 +46,7 @@ export function renderPage(clusters: readonly ClusterState[], now: Date): string
 <meta name="color-scheme" content="light dark">
 <meta name="robots" content="noindex">
 <meta http-equiv="refresh" content="60">
-<title>${worst?.word} · ${subject} · vault-snapshotd</title>
+<title>${worst?.word} &middot; ${subject} &middot; vault-snapshotd</title>
 <style>${new Markup(PAGE_STYLE)}</style>
 </head>
 <body>

@@ -1,4 +1,4 @@
-// Tests that a stack trace of the bundled program leads back to the source code, which also runs unbundled.
+// Tests what the bundle contains, and that its stack traces lead back to the source, which also runs unbundled.
 
 import { execFile } from 'node:child_process';
 import { readFile, writeFile } from 'node:fs/promises';
@@ -25,6 +25,18 @@ it('names our functions in stack traces, and has a source map for their position
   const [, line, column] = frame.exec(stderr) ?? [];
   const map = new SourceMap(JSON.parse(await readFile(join(ROOT, 'dist/main.cjs.map'), 'utf8')));
   expect(map.findOrigin(Number(line), Number(column))).toMatchObject({ fileName: '../src/main.ts' });
+});
+
+// V8 needs two bytes for every character of a source that has a single character outside ASCII.
+it.each(['main.cjs', 'aws.cjs', 'google.cjs'])('has only ASCII in %s', async (file) => {
+  const source = await readFile(join(ROOT, 'dist', file), 'utf8');
+  expect(source.match(/[^\p{ASCII}].{0,40}/gu)).toBeNull();
+});
+
+it('leaves the large libraries out of the main bundle', async () => {
+  const { sources } = JSON.parse(await readFile(join(ROOT, 'dist/main.cjs.map'), 'utf8'));
+  const large = /node_modules\/(@aws-sdk|@smithy|@azure|@google-cloud|@noble|ssh2|nodemailer)\//;
+  expect(sources.filter((path: string) => large.test(path))).toEqual([]);
 });
 
 it('runs from its sources without a build', async () => {

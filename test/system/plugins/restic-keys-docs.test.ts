@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
 import type { ResticKey } from '../../../plugins/restic/keys.ts';
-import { bundlePlugin } from '../../../scripts/bundle.ts';
+import { bundlePlugin } from '../../../scripts/bundle/bundle.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { blocksOf } from '../../support/repository/docs-blocks.ts';

@@ -26,7 +26,7 @@ const GIVEN_DEPENDENCIES = [
 const RELEASE_SCRIPTS = [
   'scripts/binary.ts',
   'scripts/build.ts',
-  'scripts/bundle.ts',
+  'scripts/bundle/bundle.ts',
   'scripts/generate-docs.ts',
   'scripts/package.ts',
 ];

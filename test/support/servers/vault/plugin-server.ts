@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { ResticKey } from '../../../../plugins/restic/keys.ts';
-import { bundlePlugin } from '../../../../scripts/bundle.ts';
+import { bundlePlugin } from '../../../../scripts/bundle/bundle.ts';
 import { scratchDirectory } from '../../helpers/scratch.ts';
 import { removeVault, startVault } from './vault.ts';
 import type { VaultNode } from './vault-node.ts';

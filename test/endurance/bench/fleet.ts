@@ -1,14 +1,14 @@
 // One daemon backs up many clusters. They are all the same real server, so all snapshots are due in the same
 // second. The script exits with 1 if a cluster misses an interval.
 //
-// Usage, after `npm run build`: node test/endurance/bench/fleet.ts [clusters [minutes]]
+// Usage, after `npm run build:binary`: node test/endurance/bench/fleet.ts [clusters [minutes [executable]]]
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { pipeline } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -18,7 +18,7 @@ import { appRole } from '../../support/servers/vault/vault-data.ts';
 
 const [CLUSTERS = 1000, MINUTES = 14] = process.argv.slice(2).map(Number);
 const INTERVAL_SECONDS = 240;
-const PROGRAM = join(ROOT, 'bin/vault-snapshotd');
+const PROGRAM = process.argv[4] ?? join(ROOT, 'dist/vault-snapshotd');
 
 /** Returns another URL for the server, because the daemon refuses two clusters with the same one. */
 async function forward(address: string): Promise<string> {
@@ -50,7 +50,7 @@ try {
   };
   await writeFile(config, JSON.stringify(settings), { mode: 0o600 });
 
-  const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: scratch };
+  const env = { PATH: '/usr/bin:/bin', HOME: scratch };
   const daemon = spawn(PROGRAM, ['--config', config], { env, stdio: ['ignore', 'ignore', 'pipe'] });
   const exited = once(daemon, 'exit');
   const lastMs = new Map(names.map((name) => [name, performance.now()]));

@@ -1,195 +1,247 @@
-// Compares runs on OpenBao and Vault with curl, which verifies nothing, and writes results/bench.md. Each
-// round runs every variant once and compares it with curl in the same round, because the machine's load
+// Compares the executable on OpenBao and Vault with curl, which verifies nothing, and writes results/bench.md.
+// Each round runs every variant once and compares it with curl in the same round, because the machine's load
 // changes. It needs curl and time, and Vault and MinIO from `npm run servers -- --all`.
 //
-// Usage: npm run bench -- [megabytes [rounds]]
+// Usage: npm run bench -- [--baseline EXECUTABLE] [--megabytes 200] [--rounds 6]
 //
-// The other benchmarks in this folder are fleet.ts, for many clusters, and soak.ts, for leaks.
+// The baseline is another version, which runs in the same rounds. The other benchmarks in this folder are
+// large.ts, distant.ts, fleet.ts for many clusters, and soak.ts for leaks.
 
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
-import { cpus, tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
-import { promisify } from 'node:util';
+import { copyFile, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { cpus, loadavg, tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { parseArgs, promisify } from 'node:util';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { until } from '../../support/helpers/wait.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import { OPENBAO, serverBinary, VAULT } from '../../support/servers/install/binaries.ts';
 import { startMinio } from '../../support/servers/storage/minio.ts';
-import { bucketSettings, makeBucket, type S3Server } from '../../support/servers/storage/s3-server.ts';
+import { bucketSettings, makeBucket } from '../../support/servers/storage/s3-server.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { appRole, fillVault } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 
-const [MEGABYTES = 200, ROUNDS = 5] = process.argv.slice(2).map(Number);
+const { values: options } = parseArgs({
+  options: {
+    baseline: { type: 'string' },
+    megabytes: { type: 'string', default: '200' },
+    rounds: { type: 'string', default: '6' },
+  },
+});
 const PAGE = join(ROOT, 'test/endurance/bench/results/bench.md');
+/** The unit sets no variable that affects the speed or the memory. */
+const ENVIRONMENT = { PATH: '/usr/bin:/bin' };
+/** How long the daemons rest before their idle memory is measured. */
+const IDLE_MS = 30_000;
+const run = promisify(execFile);
 
 interface Variant {
   readonly name: string;
-  readonly command: readonly string[];
-  /** The socket of the daemon, if one takes the snapshot. */
-  readonly socket?: string;
+  measure(): Promise<Run>;
+  /** The process of a running daemon. */
+  readonly pid?: number;
 }
 
 interface Run {
   readonly seconds: number;
-  readonly megabytes: number;
   readonly cpuSeconds: number;
+  readonly peakMegabytes: number;
 }
 
-/** Returns all variants. They store their files in `directory`. */
-async function variantsOf(
-  vault: VaultNode,
-  store: S3Server,
-  login: object,
-  directory: string,
-): Promise<readonly Variant[]> {
-  const url = `${vault.address}/v1/sys/storage/raft/snapshot`;
-  const local_storage = { path: join(directory, 'snapshots') };
-  const aws_storage = bucketSettings(store, bucketOf(vault));
-  const encrypt = await identityToRecipient(await generateX25519Identity());
-  const byCommand = async (name: string, settings: object): Promise<Variant> => {
-    const spool_path = join(directory, 'state');
-    await mkdir(spool_path, { recursive: true, mode: 0o700 });
-    const config = join(directory, `${name}.json`);
-    await writeFile(config, JSON.stringify({ addr: vault.address, ...login, spool_path, ...settings }), {
-      mode: 0o600,
-    });
-    return { name, command: [join(ROOT, 'bin/vault-snapshotd'), '--once', '--config', config] };
+const scratch = await mkdtemp(join(tmpdir(), 'bench-'));
+const store = await startMinio();
+let configCount = 0;
+
+/** Copies an executable, and drops it from the page cache, whose state changes the memory that Linux reports. */
+async function install(executable: string, label: string) {
+  const path = join(scratch, label.replaceAll(' ', '-'));
+  await copyFile(executable, path);
+  await run('sync', [path]);
+  await run('dd', [`if=${path}`, 'iflag=nocache', 'count=0']);
+  await run(path, ['--version']);
+  return { label, path };
+}
+
+/** Writes a configuration with its own state and its own destinations. */
+async function configure(vault: VaultNode, kinds: readonly ('directory' | 'S3' | 'encrypted')[]) {
+  const name = `bench-${configCount++}`;
+  const spool_path = join(scratch, 'data', name);
+  await mkdir(spool_path, { recursive: true, mode: 0o700 });
+  await makeBucket(store, name);
+  const { roleId: role_id, secretId: secret_id } = await appRole(vault);
+  const settings = {
+    addr: vault.address,
+    role_id,
+    secret_id,
+    spool_path,
+    retain: 1,
+    ...(kinds.includes('directory') && { local_storage: { path: `${spool_path}-snapshots` } }),
+    ...(kinds.includes('S3') && { aws_storage: bucketSettings(store, name) }),
+    ...(kinds.includes('encrypted') && {
+      encrypt: await identityToRecipient(await generateX25519Identity()),
+    }),
   };
-  const byDaemon = async (name: string, settings: object): Promise<Variant> => {
-    const { command } = await byCommand(name, settings);
-    const socket = join(directory, 'state/status.sock');
-    return { name, command: command.filter((word) => word !== '--once'), socket };
+  const config = `${spool_path}.json`;
+  await writeFile(config, JSON.stringify(settings), { mode: 0o600 });
+  return { config, socket: join(spool_path, 'status.sock') };
+}
+
+function commandVariant(name: string, command: readonly string[]): Variant {
+  const file = join(scratch, 'measured');
+  const measure = async () => {
+    const startedMs = performance.now();
+    await run('/usr/bin/time', ['-o', file, '-f', '%M %U %S', ...command], { env: ENVIRONMENT });
+    const seconds = (performance.now() - startedMs) / 1000;
+    const [kib = 0, user = 0, system = 0] = (await readFile(file, 'utf8')).trim().split(' ').map(Number);
+    return { seconds, cpuSeconds: user + system, peakMegabytes: (kib * 1024) / 1e6 };
   };
-  const header = `X-Vault-Token: ${vault.rootToken}`;
-  return [
-    {
-      name: '`curl -o FILE`',
-      command: ['curl', '-sSf', '-H', header, '-o', join(directory, 'curl.snap'), url],
-    },
-    await byCommand('to a directory', { local_storage }),
-    await byCommand('to a directory, encrypted', { local_storage, encrypt }),
-    await byCommand('to S3', { aws_storage }),
-    await byCommand('to a directory and S3', { local_storage, aws_storage }),
-    await byDaemon('to a directory, by a running daemon', { local_storage }),
-    await byDaemon('to S3, by a running daemon', { aws_storage }),
-  ];
+  return { name, measure };
 }
 
-/** Each cluster has its own bucket, because the daemon refuses to share one. */
-function bucketOf(vault: VaultNode): string {
-  return `bench-${new URL(vault.address).port}`;
-}
-
-async function measure({ name, command, socket }: Variant, directory: string): Promise<Run> {
-  const file = join(directory, 'measured');
-  const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: directory };
-  if (socket !== undefined) return await measureDaemon(command, socket, env);
-  const startedMs = performance.now();
-  const child = spawn('/usr/bin/time', ['-o', file, '-f', '%M %U %S', ...command], { env, stdio: 'ignore' });
-  const [code] = await once(child, 'close');
-  if (code !== 0) throw new Error(`${name} ended with ${code}`);
-  const seconds = (performance.now() - startedMs) / 1000;
-  const [kib = 0, user = 0, system = 0] = (await readFile(file, 'utf8')).trim().split(' ').map(Number);
-  return { seconds, megabytes: (kib * 1024) / 1_000_000, cpuSeconds: user + system };
-}
-
-/** Measures the second run, because the first one includes the startup. */
-async function measureDaemon(
-  [program = '', ...args]: readonly string[],
+/** Starts a daemon, and waits for its first snapshot, which includes the startup. */
+async function daemonVariant(
+  name: string,
+  program: string,
+  config: string,
   socket: string,
-  env: NodeJS.ProcessEnv,
-): Promise<Run> {
-  const daemon = spawn(program, args, { env, stdio: 'ignore' });
-  const ended = once(daemon, 'close');
+): Promise<Variant> {
+  const daemon = spawn(program, ['--config', config], { env: ENVIRONMENT, stdio: 'ignore' });
+  await once(daemon, 'spawn');
+  const pid = daemon.pid!;
+  daemon.unref();
+  process.on('exit', () => daemon.kill());
   const takeSnapshot = async () => {
-    const curlArgs = ['-sSf', '--unix-socket', socket, '-X', 'POST', 'http://daemon/snapshot'];
-    const { stored } = JSON.parse((await promisify(execFile)('curl', curlArgs)).stdout);
-    if (stored?.length !== 1) throw new Error('the daemon has stored no snapshot');
+    const { stdout } = await run('curl', [
+      '-sSf',
+      '--unix-socket',
+      socket,
+      '-X',
+      'POST',
+      'http://d/snapshot',
+    ]);
+    if (JSON.parse(stdout).stored?.length !== 1) throw new Error(`${name} has stored no snapshot`);
+    return true;
   };
-  const read = async (file: string) => await readFile(`/proc/${daemon.pid}/${file}`, 'utf8');
-  // The fields are in hundredths of a second.
-  const cpuSeconds = async () => {
-    const [user = 0, system = 0] = (await read('stat')).split(' ').slice(13, 15).map(Number);
-    return (user + system) / 100;
-  };
-  try {
-    await until('the first run of the daemon', async () => {
-      await takeSnapshot();
-      return true;
-    });
-    const [cpuBefore, startedMs] = [await cpuSeconds(), performance.now()];
+  await until('the first run of the daemon', takeSnapshot);
+  const measure = async () => {
+    const [cpuBefore, startedMs] = [await readCpuSeconds(pid), performance.now()];
     await takeSnapshot();
     const seconds = (performance.now() - startedMs) / 1000;
-    const kib = Number(/VmHWM:\s+(\d+)/.exec(await read('status'))?.[1]);
-    return { seconds, megabytes: (kib * 1024) / 1_000_000, cpuSeconds: (await cpuSeconds()) - cpuBefore };
-  } finally {
-    daemon.kill();
-    await ended;
-  }
+    const cpuSeconds = (await readCpuSeconds(pid)) - cpuBefore;
+    return { seconds, cpuSeconds, peakMegabytes: await readMegabytes(pid, 'VmHWM') };
+  };
+  return { name, measure, pid };
 }
 
-async function compare(title: string, binary: string, store: S3Server): Promise<string> {
-  const scratch = await mkdtemp(join(tmpdir(), 'bench-'));
-  const vault = await startVault({ binary });
-  try {
-    await fillVault(vault, MEGABYTES * 1_000_000);
-    await makeBucket(store, bucketOf(vault));
-    const { roleId: role_id, secretId: secret_id } = await appRole(vault);
-    const runs = new Map<string, Run[]>();
-    for (let round = 0; round < ROUNDS; round += 1) {
-      const directory = join(scratch, `${round}`);
-      const variants = await variantsOf(vault, store, { role_id, secret_id }, directory);
-      for (let index = 0; index < variants.length; index += 1) {
-        const variant = variants[(index + round) % variants.length]!;
-        runs.set(variant.name, [...(runs.get(variant.name) ?? []), await measure(variant, directory)]);
-      }
-      await rm(directory, { recursive: true });
-      console.error(`${title}: round ${round + 1} of ${ROUNDS}`);
+async function readCpuSeconds(pid: number): Promise<number> {
+  // The fields are in hundredths of a second.
+  const fields = (await readFile(`/proc/${pid}/stat`, 'utf8')).split(' ');
+  return (Number(fields[13]) + Number(fields[14])) / 100;
+}
+
+async function readMegabytes(pid: number, field: string): Promise<number> {
+  const status = await readFile(`/proc/${pid}/status`, 'utf8');
+  return (Number(new RegExp(`${field}:\\s+(\\d+)`).exec(status)?.[1]) * 1024) / 1e6;
+}
+
+type Program = Awaited<ReturnType<typeof install>>;
+
+/** The first variant is the one that the others are compared with. */
+async function createVariants(full: VaultNode, empty: VaultNode, programs: readonly Program[]) {
+  const file = join(scratch, 'curl.snap');
+  const curl = `curl -sSf -H 'X-Vault-Token: ${full.rootToken}' -o ${file} ${full.address}/v1/sys/storage/raft/snapshot`;
+  const variants = [commandVariant('`curl -o` and `sync`', ['sh', '-c', `${curl} && sync ${file}`])];
+  const singleRuns = [
+    [full, ['directory']],
+    [full, ['directory', 'encrypted']],
+    [full, ['S3']],
+    [empty, ['directory']],
+    [empty, ['S3']],
+  ] as const;
+  for (const [vault, kinds] of singleRuns)
+    for (const { label, path } of programs) {
+      const name = `\`--once\`, ${vault === empty ? 'empty cluster, ' : ''}${kinds.join(', ')}: ${label}`;
+      variants.push(
+        commandVariant(name, [path, '--once', '--config', (await configure(vault, kinds)).config]),
+      );
     }
-    return renderTable(title, runs);
+  for (const kind of ['directory', 'S3'] as const)
+    for (const { label, path } of programs) {
+      const { config, socket } = await configure(full, [kind]);
+      variants.push(await daemonVariant(`running daemon, ${kind}: ${label}`, path, config, socket));
+    }
+  return variants;
+}
+
+async function compare(title: string, binary: string, programs: readonly Program[]): Promise<string> {
+  const [full, empty] = await Promise.all([startVault({ binary }), startVault({ binary })]);
+  try {
+    await fillVault(full, Number(options.megabytes) * 1e6);
+    const variants = await createVariants(full, empty, programs);
+    const runs = new Map(variants.map((variant): [Variant, Run[]] => [variant, []]));
+    for (let round = 0; round < Number(options.rounds); round += 1) {
+      for (const variant of round % 2 === 0 ? variants : variants.toReversed()) {
+        // Otherwise, a variant would wait for the disk to write what the previous one has left in memory.
+        await run('sync');
+        runs.get(variant)!.push(await variant.measure());
+      }
+      console.error(`${title}: round ${round + 1} of ${options.rounds}, load ${loadavg()[0]}`);
+    }
+    await delay(IDLE_MS);
+    const table = await renderTable(runs);
+    for (const { pid } of variants) if (pid) process.kill(pid);
+    return `## ${title}\n\n${table}\n`;
   } finally {
-    await removeVault(vault);
-    await rm(scratch, { recursive: true, force: true });
+    await Promise.all([removeVault(full), removeVault(empty)]);
   }
 }
 
-function renderTable(title: string, runsByVariant: ReadonlyMap<string, readonly Run[]>): string {
+async function renderTable(runsByVariant: ReadonlyMap<Variant, readonly Run[]>): Promise<string> {
   const [curl = []] = runsByVariant.values();
-  const rows = [...runsByVariant].map(([name, runs]) => {
-    const ratios = runs.map(({ seconds }, round) => seconds / curl[round]!.seconds);
-    const cells = [
+  const rows = [['', 'time', 'to curl', 'CPU', 'peak memory', 'idle memory', 'of which private']];
+  rows.push(rows[0]!.map(() => '---'));
+  for (const [{ name, pid }, runs] of runsByVariant) {
+    const idle = async (field: string) => (pid ? `${(await readMegabytes(pid, field)).toFixed(0)} MB` : '');
+    rows.push([
+      name,
       `${median(runs.map(({ seconds }) => seconds)).toFixed(2)} s`,
-      median(ratios).toFixed(2),
-      `${median(runs.map(({ megabytes }) => megabytes)).toFixed(0)} MB`,
+      median(runs.map(({ seconds }, round) => seconds / curl[round]!.seconds)).toFixed(2),
       `${median(runs.map(({ cpuSeconds }) => cpuSeconds)).toFixed(2)} s`,
-    ];
-    return `| ${[name, ...cells].join(' | ')} |`;
-  });
-  return `## ${title}\n\n| | time | to curl | memory | CPU |\n| --- | --- | --- | --- | --- |\n${rows.join('\n')}\n`;
+      `${median(runs.map(({ peakMegabytes }) => peakMegabytes)).toFixed(0)} MB`,
+      await idle('VmRSS'),
+      await idle('RssAnon'),
+    ]);
+  }
+  return rows.map((cells) => `| ${cells.join(' | ')} |`).join('\n');
 }
 
 function median(values: readonly number[]): number {
-  return values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)]!;
+  const sorted = values.toSorted((a, b) => a - b);
+  return (sorted[Math.floor((sorted.length - 1) / 2)]! + sorted[Math.floor(sorted.length / 2)]!) / 2;
 }
 
-const store = await startMinio();
 try {
+  const programs = [await install(join(ROOT, 'dist/vault-snapshotd'), 'this version')];
+  if (options.baseline) programs.push(await install(options.baseline, 'baseline'));
   const tables = [
-    await compare('OpenBao', await serverBinary(OPENBAO), store),
-    await compare('Vault', await serverBinary(VAULT), store),
+    await compare('OpenBao', await serverBinary(OPENBAO), programs),
+    await compare('Vault', await serverBinary(VAULT), programs),
   ];
+  const baseline = options.baseline && (await run(options.baseline, ['--version'])).stdout.trim();
   const page = `# What a snapshot costs
 
-\`npm run bench\` compares \`vault-snapshotd --once\` with \`curl\`, which verifies nothing and does not wait for the disk: ${MEGABYTES} MB, medians of ${ROUNDS} rounds,
-${new Date().toISOString().slice(0, 10)}, ${cpus().length} processors (${cpus()[0]?.model}), Node ${process.versions.node}. All servers were on the same processors. Vault compresses its snapshots, so
-it sends them slowly. OpenBao does not.
+\`npm run bench\` compares the executable with \`curl\`, which verifies nothing: ${options.megabytes} MB, medians of ${options.rounds} rounds,
+${new Date().toISOString().slice(0, 10)}, ${cpus().length} processors (${cpus()[0]?.model}), Node ${process.versions.node}. All servers were on the same processors.
+Vault compresses its snapshots, so it sends them slowly. OpenBao does not. Memory that is not private is the
+executable's code, which Linux can reclaim.${baseline ? ` The baseline is ${baseline}.` : ''}
 
 ${tables.join('\n')}`;
   await writeFile(PAGE, page);
   console.log(page);
 } finally {
   await store.stop();
+  await rm(scratch, { recursive: true, force: true });
 }

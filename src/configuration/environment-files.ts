@@ -15,17 +15,13 @@ import type { Entry } from './parse/entries.ts';
 import type { EnvironmentFile } from './parse/layers.ts';
 import { SECRET_STORES } from './stores/secret-stores.ts';
 
-/**
- * Returns the variables of each environment file of a cluster, by its path, in the order above. A file that
- * cannot be read only causes a warning.
- */
+/** Returns the variables of each environment file of a cluster, by its path, in the order above. */
 export function collectVariables(
   files: readonly EnvironmentFile[],
   isUsed: (name: string) => boolean,
   diagnostics: Diagnostics,
 ): ReadonlyMap<string, Environment> {
-  for (const { file, variables, error } of new Map(files.map((file) => [file.file, file])).values()) {
-    if (error) warnIgnored(diagnostics, error.message, error.advice);
+  for (const { file, variables } of files) {
     // A variable that sets a key is recorded later, and only if its value turns out to be a secret.
     const settings = selectSettingVariables(variables);
     diagnostics.secrets.set(

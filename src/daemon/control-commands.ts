@@ -1,15 +1,12 @@
 // The commands that the command line sends to a running daemon through its control socket. Each gets its
 // arguments from the query of the request, and its result is sent back as JSON.
 
-import { hash } from 'node:crypto';
 import { resolve } from 'node:path';
 import { tryParse } from '../base/schema.ts';
-import type { Environment } from '../base/secret.ts';
 import { toAcceptable } from '../catalog/accept.ts';
 import type { RunResult } from '../cluster/jobs/snapshot-job.ts';
 import { addressOf } from '../cluster/open.ts';
 import type { ClusterState, DestinationState, Failure } from '../cluster/state/cluster-state.ts';
-import { selectSettingVariables } from '../configuration/keys/variables.ts';
 import { type Fault, SnapshotError, toSnapshotError } from '../errors.ts';
 import type { ControlCommand } from '../monitoring/http/http-service.ts';
 import type { Problem } from '../monitoring/problems/problem.ts';
@@ -32,11 +29,11 @@ type OnceResponse =
 /** The parts of the daemon that the commands use. The maps are live: they change with each reload. */
 interface DaemonView {
   readonly configurationPath: string;
-  readonly env: Environment;
   readonly runners: ReadonlyMap<string, ClusterRunner>;
   readonly configurationFailures: ReadonlyMap<string, Failure>;
   /** Returns the keys of all clusters, including those with an invalid configuration. */
   listKeys(): readonly string[];
+  variableHashes(): Readonly<Record<string, string>>;
   problemsOf(key: string): readonly Problem[];
   /** Reloads the configuration. Resolves with the reason if it is rejected. */
   reload(): Promise<SnapshotError | undefined>;
@@ -51,14 +48,8 @@ export function createCommands(daemon: DaemonView): Readonly<Record<string, Cont
     reload: () => handleReload(daemon),
     snapshot: (query) => takeSnapshot(daemon, query, query.get('cluster')),
     snapshots: (query) => takeSnapshots(daemon, query),
-    variables: async () => hashVariables(daemon.env),
+    variables: async () => daemon.variableHashes(),
   };
-}
-
-function hashVariables(env: Environment): object {
-  return Object.fromEntries(
-    [...selectSettingVariables(env)].map(([name, value]) => [name, hash('sha256', value)]),
-  );
 }
 
 async function handleAccept(daemon: DaemonView, query: URLSearchParams): Promise<object> {

@@ -49,6 +49,7 @@ const SNAPSHOT_COMMANDS = ['daemon', 'snapshot', 'check'];
 interface LoadOverrides {
   /** On a reload, this has the configuration files of the clusters that are already running. */
   readonly running?: ReadonlySet<string>;
+  readonly filesInUse?: ReadonlySet<string>;
   readonly isFileOptional?: false;
   readonly needsDestination?: false;
 }

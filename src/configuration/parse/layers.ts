@@ -9,14 +9,17 @@
 //
 // So the variables of the process count as part of the main file, and a cluster's own keys override them.
 
+import { lstat } from 'node:fs/promises';
 import { dirname, join, parse, resolve } from 'node:path';
 import { parseEnv } from 'node:util';
-import { isFileSystemError } from '../../base/file-system.ts';
+import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
 import type { Environment } from '../../base/secret.ts';
-import { type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
-import { type SnapshotError, toSnapshotError } from '../../errors.ts';
+import type { TrustedUsers } from '../../base/users/trusted-file.ts';
+import { SnapshotError } from '../../errors.ts';
 import { FORMATS } from '../keys/formats.ts';
 import type { DestinationKind } from '../keys/key-definition.ts';
+import { selectSettingVariables } from '../keys/variables.ts';
+import { isLoadedBySystemd } from '../service.ts';
 import { applyVariables, type VariableSource } from './apply-variables.ts';
 import { readConfigurationFile } from './configuration-files.ts';
 import {
@@ -31,13 +34,13 @@ import {
 export interface Layers {
   readonly entries: readonly Entry[];
   readonly environmentFiles: readonly EnvironmentFile[];
+  /** The variables of the top layer that set a key. */
+  readonly settingVariables: ReadonlyMap<string, string>;
 }
 
 export interface EnvironmentFile extends VariableSource {
   /** Whether `env_file` names the file. Any other file is optional. */
   readonly isExplicit: boolean;
-  /** Why the file cannot be read. It then has no variables. */
-  readonly error?: SnapshotError;
 }
 
 export interface Layer {
@@ -53,9 +56,11 @@ export interface Layer {
 export interface LayerOptions {
   readonly kinds: readonly DestinationKind[];
   readonly trustedUsers: TrustedUsers;
+  /** During a reload, these are the files of the running configuration. None of them is optional. */
+  readonly filesInUse?: ReadonlySet<string> | undefined;
 }
 
-export const NO_LAYERS: Layers = { entries: [], environmentFiles: [] };
+export const NO_LAYERS: Layers = { entries: [], environmentFiles: [], settingVariables: new Map() };
 
 export const VALID_CLUSTER_NAME = /^\w[\w.-]*$/;
 
@@ -71,26 +76,36 @@ export async function addLayer(
   options: LayerOptions,
   includedBy: readonly string[] = [],
 ): Promise<Layers> {
-  const { kinds, trustedUsers } = options;
-  const optionalFile = await readEnvironmentFile(layer.envFile, false, trustedUsers);
+  const optionalFiles = await readEnvironmentFile(layer.envFile, false, options);
   const processSource = { file: PROCESS_ENVIRONMENT, variables: layer.processEnv ?? {} };
-  const withVariables = (entries: readonly Entry[], files: readonly EnvironmentFile[]) =>
-    [...files, processSource].reduce((result, source) => applyVariables(result, source, kinds), entries);
 
-  const ownEntries = withVariables(layer.entries, [optionalFile]);
+  // First, find the other files that the layer names. Variables can set `base` and `env_file`, too.
+  const ownEntries = applySources(layer.entries, [...optionalFiles, processSource], options);
   const basePath = findBasePath(ownEntries, layer.path, includedBy);
   const inherited = basePath
     ? await addLayer(below, await readLayer(basePath, options), options, [layer.path, ...includedBy])
     : below;
-  const extended = extendEntries(inherited.entries, layer.entries);
+  const fileEntries = extendEntries(inherited.entries, layer.entries);
+  const clusterName = findClusterName(ownEntries) ?? findClusterName(fileEntries) ?? layer.clusterName;
+  const explicitPath = findExplicitPath(ownEntries, inherited.entries, clusterName);
+  const explicitFiles = explicitPath ? await readEnvironmentFile(explicitPath, true, options) : [];
+  explicitFiles.forEach(rejectIncludes);
 
-  const files = [optionalFile];
-  const explicitPath = findExplicitPath(withVariables(extended, files), inherited, layer);
-  if (explicitPath) files.push(rejectIncludes(await readEnvironmentFile(explicitPath, true, trustedUsers)));
+  // Now that all sources are known, apply them in the order above.
+  const sources = [...optionalFiles, ...explicitFiles, processSource];
   return {
-    entries: withVariables(extended, files),
-    environmentFiles: [...inherited.environmentFiles, ...files],
+    entries: applySources(fileEntries, sources, options),
+    environmentFiles: [...inherited.environmentFiles, ...optionalFiles, ...explicitFiles],
+    settingVariables: new Map(sources.flatMap(({ variables }) => [...selectSettingVariables(variables)])),
   };
+}
+
+function applySources(
+  entries: readonly Entry[],
+  sources: readonly VariableSource[],
+  { kinds }: LayerOptions,
+) {
+  return sources.reduce((result, source) => applyVariables(result, source, kinds), entries);
 }
 
 /** If `base` is not a string, the validation reports that later, together with all other errors. */
@@ -113,38 +128,51 @@ function extendEntries(base: readonly Entry[], ownEntries: readonly Entry[]): re
  * Returns the `env_file` that belongs to this layer: its own, or an inherited one with `{cluster}` in its path,
  * which the layers below might have been unable to complete.
  */
-function findExplicitPath(entries: readonly Entry[], inherited: Layers, layer: Layer): string | undefined {
-  const entry = entries.find(({ key, value }) => key === 'env_file' && value !== null);
-  const path = FORMATS.path.read(entry?.value);
-  if (!entry || !path) return undefined;
-  if (!path.includes('{cluster}')) return inherited.entries.includes(entry) ? undefined : path;
-  const name = findClusterName(entries) ?? layer.clusterName ?? '';
-  return VALID_CLUSTER_NAME.test(name) ? path.replaceAll('{cluster}', name) : undefined;
+function findExplicitPath(
+  ownEntries: readonly Entry[],
+  inheritedEntries: readonly Entry[],
+  clusterName = '',
+): string | undefined {
+  const isEnvFile = ({ key, value }: Entry) => key === 'env_file' && value !== null;
+  const ownEntry = ownEntries.find(isEnvFile);
+  const path = FORMATS.path.read((ownEntry ?? inheritedEntries.find(isEnvFile))?.value);
+  if (!path?.includes('{cluster}')) return ownEntry ? path : undefined;
+  return VALID_CLUSTER_NAME.test(clusterName) ? path.replaceAll('{cluster}', clusterName) : undefined;
 }
 
 /** An `env_file` is read last, so a further file that it names would be silently left out. */
-function rejectIncludes(environmentFile: EnvironmentFile): EnvironmentFile {
-  const { file, variables } = environmentFile;
+function rejectIncludes({ file, variables }: EnvironmentFile): void {
   for (const name of ['VAULT_SNAPSHOTD_BASE', 'VAULT_SNAPSHOTD_ENV_FILE'])
     if (variables[name] && variables[name] !== file)
       throw invalidConfiguration([
         `${file}, ${name}: not allowed in an "env_file": set it where that key is`,
       ]);
-  return environmentFile;
 }
 
+/**
+ * Throws if the file cannot be read, because it might set a key such as `encrypt`. Returns an empty list if the
+ * configuration is complete without it: either it is optional and does not exist, or systemd has already put
+ * its variables into the process.
+ */
 async function readEnvironmentFile(
   file: string,
   isExplicit: boolean,
-  trustedUsers: TrustedUsers,
-): Promise<EnvironmentFile> {
+  { trustedUsers, filesInUse }: LayerOptions,
+): Promise<readonly EnvironmentFile[]> {
   try {
-    return { file, isExplicit, variables: parseEnv(await readConfigurationFile(file, trustedUsers)) };
-  } catch (thrown) {
-    if (thrown instanceof UntrustedFile) throw thrown;
-    const error = toSnapshotError(thrown);
-    const isOptionalAndMissing = !isExplicit && isFileSystemError(error.cause, 'ENOENT');
-    return { file, isExplicit, variables: {}, ...(!isOptionalAndMissing && { error }) };
+    return [{ file, isExplicit, variables: parseEnv(await readConfigurationFile(file, trustedUsers)) }];
+  } catch (error) {
+    if (!(error instanceof SnapshotError)) throw error;
+    const isInUse = filesInUse?.has(file);
+    if (isFileSystemError(error.cause, 'EACCES') && !isInUse && (await isLoadedBySystemd(file))) return [];
+    if (!isFileSystemError(error.cause, 'ENOENT')) throw error;
+
+    const missing = (fix: string) => invalidConfiguration([`${file}: no such file: ${fix}`]);
+    if (isExplicit) throw missing('create it, or correct "env_file"');
+    if (isInUse) throw missing('restore it, or restart the daemon to run without it');
+    const isBrokenLink = await unlessFileSystemHangs(file, () => lstat(file)).catch(() => undefined);
+    if (isBrokenLink) throw missing('create the target of this link, or remove the link');
+    return [];
   }
 }
 

@@ -1,6 +1,6 @@
 // Runs commands and the daemon without a configuration file.
 
-import { readdir, writeFile } from 'node:fs/promises';
+import { readdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { SECRET, startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
@@ -20,6 +20,24 @@ async function createFixture() {
   const listSnapshots = async (directory = 'snapshots') =>
     (await readdir(join(home, directory))).filter((name) => name.endsWith('.snap'));
   return { home, env, listSnapshots };
+}
+
+/** Starts a daemon that has one key in `snapshot.env`, and all others in `snapshot.json`. */
+async function startWithEnvironmentFile() {
+  const { home, env } = await createFixture();
+  const [config, envFile] = [join(home, 'snapshot.json'), join(home, 'snapshot.env')];
+  const settings = {
+    addr: env.VAULT_SNAPSHOTD_ADDR,
+    token: SECRET,
+    frequency: env.VAULT_SNAPSHOTD_FREQUENCY,
+    spool_path: env.VAULT_SNAPSHOTD_SPOOL_PATH,
+    local_storage: { path: env.VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH },
+  };
+  await writeFile(config, JSON.stringify(settings), { mode: 0o600 });
+  await writeFile(envFile, 'VAULT_SNAPSHOTD_RETAIN=3', { mode: 0o600 });
+  const args = ['--config', config];
+  await startInProcess(args).line(/run_done/);
+  return { env: { VAULT_SNAPSHOTD_RETAIN: '3' }, envFile, args };
 }
 
 describe('with variables', () => {
@@ -77,6 +95,28 @@ describe('with variables', () => {
     expect((await runInProcess(['snapshot'], { env: otherEnv })).stderr).toContain(
       'VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH: the daemon on this host has other settings',
     );
+  });
+
+  it('asks the daemon for a snapshot if the shell has loaded its environment file', async () => {
+    const { env, args } = await startWithEnvironmentFile();
+    expect(await runInProcess(['snapshot', ...args], { env })).toMatchObject({ code: 0 });
+  });
+
+  it('rejects a reload if the environment file is gone', async () => {
+    const { envFile, args } = await startWithEnvironmentFile();
+    await rm(envFile);
+    const { stderr } = await runInProcess(['--reload', ...args]);
+    expect(stderr).toContain(
+      'snapshot.env: no such file: restore it, or restart the daemon to run without it',
+    );
+  });
+
+  it('takes no snapshot if the environment file is a broken link', async () => {
+    const { home, env } = await createFixture();
+    await writeFile(join(home, 'snapshot.json'), '{}');
+    await symlink(join(home, 'not-mounted'), join(home, 'snapshot.env'));
+    const { code, stderr } = await runInProcess(['--once', '--config', join(home, 'snapshot.json')], { env });
+    expect([code, stderr]).toEqual([78, expect.stringContaining('snapshot.env: no such file')]);
   });
 
   it('reads the environment file again in a reload, and rejects a new typo', async () => {

@@ -155,6 +155,28 @@ describe('the systemd unit', () => {
     await fixture.untilSnapshot();
   });
 
+  it('only starts with a snapshot.env that it cannot read if systemd loads that file', async () => {
+    const { system } = fixture;
+    await fixture.prepare();
+    const variables = '/etc/vault.d/snapshot.env';
+    onTestFinished(async () => {
+      await system.must('sh', '-ec', `rm ${variables}; chown root /etc/vault.d`);
+    });
+    // The unit cannot make a file of root in another user's directory readable.
+    await system.must('sh', '-ec', `chown -R nobody /etc/vault.d; install -m 0600 /dev/null ${variables}`);
+    expect((await system.run('systemctl', 'start', UNIT)).code).not.toBe(0);
+    expect(await system.must('systemctl', 'show', '--value', '--property=ExecMainStatus', UNIT)).toBe('78\n');
+
+    await fixture.dropIn(['[Service]', ...OPERATOR_LINES, `EnvironmentFile=-${variables}`]);
+    await system.must('systemctl', 'start', UNIT);
+    await fixture.untilSnapshot();
+    await system.must('systemctl', 'reload', UNIT);
+
+    const withoutBus = 'InaccessiblePaths=/run/dbus';
+    await fixture.dropIn(['[Service]', ...OPERATOR_LINES, `EnvironmentFile=${variables}`, withoutBus]);
+    await system.must('systemctl', 'restart', UNIT);
+  });
+
   it('runs config.example.json once its placeholders are filled in', async () => {
     await fixture.prepare();
     await fixture.dropIn([]);

@@ -257,7 +257,9 @@ google_storage: {prefix: x}
     const { values, ignored } = await loadValid(files);
     expect([values.addr, ignored]).toEqual(['https://named', []]);
     const { 'of/vault': _, ...withoutEnvFile } = files;
-    expect((await loadValid(withoutEnvFile)).ignored).toEqual([expect.stringContaining('of/vault: ')]);
+    expect(await writeAndLoad(withoutEnvFile)).toBe(
+      'of/vault: no such file: create it, or correct "env_file"',
+    );
   });
 
   it('does not look for an `env_file` that is not a path', async () => {
@@ -265,9 +267,9 @@ google_storage: {prefix: x}
     expect(String(error)).toMatch(/^snapshot.json:\d+: env_file: must be an absolute path$/);
   });
 
-  it('works if the file with variables cannot be read', async () => {
-    const { ignored } = await loadValid({ 'snapshot.json': { ...LOCAL, ...LOGIN }, 'snapshot.env/x': '' });
-    expect(ignored).toEqual([expect.stringContaining('snapshot.env: ')]);
+  it('is invalid if the file with variables cannot be read', async () => {
+    const files = { 'snapshot.json': { ...LOCAL, ...LOGIN }, 'snapshot.env/x': '' };
+    expect(await writeAndLoad(files)).toEqual(expect.stringMatching(/^snapshot.env: /));
   });
 });
 

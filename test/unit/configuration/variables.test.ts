@@ -239,6 +239,9 @@ describe('the environment', () => {
       'clusters/c.env': 'VAULT_SNAPSHOTD_RETAIN=3',
       'clusters/d.json': {},
       'clusters/d.env': 'VAULT_SNAPSHOTD_LOG_LEVEL=debug',
+      'secrets/a.env': '',
+      'secrets/b.env': '',
+      'secrets/d.env': '',
       'secrets/c.env': 'VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH=/other',
     };
     const env = prefixed({ RETAIN: '1', LOCAL_STORAGE_PATH: '/snapshots/{cluster}' });

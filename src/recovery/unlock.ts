@@ -10,6 +10,7 @@
 // Some checks in step 2 only try out a later step, for example by starting an empty server. They are skipped
 // if nobody has to type keys, because then the later step fails just as soon.
 
+import type { SnapshotError } from '../errors.ts';
 import { hasUnknownSeal } from '../snapshot/archive/unknown-contents.ts';
 import { replaceKms } from '../snapshot/barrier/emergency-kit.ts';
 import { confirmOrThrow, type Recovery } from './recovery.ts';
@@ -30,8 +31,7 @@ export async function getKeys(
 export async function unlockSnapshot(recovery: Recovery, snapshot: Snapshot): Promise<Snapshot> {
   const { unseal, print } = recovery;
   const { name, forgeryCheck } = snapshot;
-  const checksSums = forgeryCheck !== 'skip' && !hasUnknownSeal(snapshot.summary);
-  const forgerySign = checksSums ? findForgedSums(snapshot, unseal.keys) : undefined;
+  const forgerySign = forgeryCheck === 'skip' ? undefined : checkForForgery(recovery, snapshot);
   if (forgerySign && forgeryCheck === 'warn') print(forgerySign.message);
   else if (forgerySign) await confirmOrThrow(recovery, forgerySign, `Use ${name}?`);
   const checked = { ...snapshot, doubt: snapshot.doubt ?? forgerySign };
@@ -41,4 +41,10 @@ export async function unlockSnapshot(recovery: Recovery, snapshot: Snapshot): Pr
   if (!kit.isTemporary) print(`replacing the KMS with the emergency kit from ${kit.made_at.slice(0, 10)}`);
   const summary = { ...snapshot.summary, seal, sealedRecords, sealFingerprint: undefined };
   return { ...checked, summary, seal, kit };
+}
+
+function checkForForgery({ unseal, print }: Recovery, snapshot: Snapshot): SnapshotError | undefined {
+  if (!hasUnknownSeal(snapshot.summary)) return findForgedSums(snapshot, unseal.keys);
+  print(`${snapshot.name}: not checked for a forgery, because its seal has an unknown format`);
+  return undefined;
 }

@@ -384,11 +384,13 @@ const SealConfigSchema = v.object({
 
 function inspectSeal(value: Buffer, findings: ArchiveFindings): void {
   findings.seal = parseSeal(value);
-  const storedShares = tryParse(SealConfigSchema, parseJson(String(value)))?.stored_shares;
-  // With `stored_shares` at 0, as in clusters from before Vault 1.3, there is no record with the wrapped root
-  // key. Its absence is not suspicious then.
-  if (findings.seal?.type === 'shamir' && storedShares === 0)
-    findings.missingRecords.delete(describeMissing(WRAPPED_ROOT_KEY));
+  if (isLegacyShamir(value)) findings.missingRecords.delete(describeMissing(WRAPPED_ROOT_KEY));
+}
+
+/** Whether a seal has `stored_shares` at 0, as before Vault 1.3. Such a cluster has no wrapped root key. */
+export function isLegacyShamir(sealConfig: Buffer | undefined): boolean {
+  const storedShares = tryParse(SealConfigSchema, parseJson(String(sealConfig)))?.stored_shares;
+  return parseSeal(sealConfig)?.type === 'shamir' && storedShares === 0;
 }
 
 /** Returns undefined if the server has encrypted the record. */

@@ -2,7 +2,7 @@
 
 import { SnapshotError } from '../../errors.ts';
 import type { ArchiveSummary } from './archive.ts';
-import { KEYRING_KEY, WRAPPED_ROOT_KEY } from './archive-contents.ts';
+import { isLegacyShamir, KEYRING_KEY, SEAL_CONFIG_KEY, WRAPPED_ROOT_KEY } from './archive-contents.ts';
 
 export const UNKNOWN_CONTENTS_ADVICE =
   'update vault-snapshotd. Until then, mass deletions are not detected, and "diff" and "recover" cannot read ' +
@@ -25,5 +25,7 @@ export function requireKnownContents(snapshotName: string, files: Iterable<strin
 
 /** Whether the root key or the keyring is where we cannot find it. Then only a server can test unseal keys. */
 export function hasUnknownSeal({ unknownContents, sealedRecords }: ArchiveSummary): boolean {
-  return unknownContents.size > 0 && !(sealedRecords.has(WRAPPED_ROOT_KEY) && sealedRecords.has(KEYRING_KEY));
+  const hasRootKey =
+    sealedRecords.has(WRAPPED_ROOT_KEY) || isLegacyShamir(sealedRecords.get(SEAL_CONFIG_KEY));
+  return unknownContents.size > 0 && !(hasRootKey && sealedRecords.has(KEYRING_KEY));
 }

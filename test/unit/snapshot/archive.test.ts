@@ -7,6 +7,7 @@ import { gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
 import { SnapshotError } from '../../../src/errors.ts';
 import type { ArchiveSummary } from '../../../src/snapshot/archive/archive.ts';
+import { hasUnknownSeal } from '../../../src/snapshot/archive/unknown-contents.ts';
 import {
   type ArchiveOptions,
   archiveMembers,
@@ -173,6 +174,19 @@ describe('an archive from a newer server', () => {
     await expect(verifyArchiveBuffer(archive, undefined, { sealType: 'awskms' })).rejects.toMatchObject({
       message: 'archive: the unknown file "plugins.bin" has no checksum',
     });
+  });
+
+  it.each([
+    [0, false],
+    [1, true],
+  ])('without a wrapped root key and with %i stored shares has an unknown seal: %s', async (shares, isUnknown) => {
+    const config = JSON.stringify({ secret_shares: 1, secret_threshold: 1, stored_shares: shares });
+    const entries = [
+      ...initializedVaultEntries().filter(({ key }) => !/^core\/(hsm|seal-config)/.test(key)),
+      { key: 'core/seal-config', value: config },
+      { key: '__x', value: 'a' },
+    ];
+    expect(hasUnknownSeal(await verifyArchiveBuffer(buildArchive({ entries })))).toBe(isUnknown);
   });
 
   it('has the seal of its first database', async () => {

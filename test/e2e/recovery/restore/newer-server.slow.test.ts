@@ -41,6 +41,7 @@ describe.each([
     });
     const bootstrapped = await newHost.call(['bootstrap', '--json', '--config', newHost.config]);
     expect(bootstrapped.code, JSON.stringify(bootstrapped)).toBe(0);
+    expect(JSON.stringify(bootstrapped).includes('not checked for a forgery')).toBe(extension === MOVED_SEAL);
     const { json } = await newServer.request('GET', 'app/secret', undefined, vault.rootToken);
     expect(json).toMatchObject({ data: { value: 'before' } });
 

@@ -42,7 +42,7 @@ export class CredentialMonitor {
   /** The secret ID is not looked up before this time on the monotonic clock. */
   #nextLookupMs = 0;
   #testLogin: Remembered<Finding> | undefined;
-  #tokenEnd: Remembered<number | undefined> | undefined;
+  #tokenEnd: Remembered<Promise<number | undefined>> | undefined;
 
   constructor(session: Session, deps: SessionDeps) {
     this.#session = session;
@@ -51,7 +51,8 @@ export class CredentialMonitor {
 
   /**
    * Returns the state of each credential that can end. If one cannot be checked now, it keeps its `previous`
-   * state, so that an outage or a restart resolves no alert. Only rejects if the signal aborts.
+   * state, so that an outage or a restart resolves no alert. Without one, it is `not checked`. Only rejects if
+   * the signal aborts.
    */
   async check(
     previous: readonly CredentialState[],
@@ -64,7 +65,7 @@ export class CredentialMonitor {
         known: CredentialState | undefined,
         signal: AbortSignal,
       ) => Promise<CredentialState | undefined>,
-    ) => {
+    ): Promise<CredentialState | undefined> => {
       const known = previous.find((credential) => credential.kind === kind);
       const timeoutError = () => timedOut('vault: checking a credential timed out');
       try {
@@ -73,9 +74,10 @@ export class CredentialMonitor {
         );
       } catch (error) {
         throwIfAborted(signal);
-        const fields = { event: 'credential_check_failed', kind, err: toSnapshotError(error) };
-        this.#deps.log.debug(fields, 'cannot check a credential');
-        return known;
+        const err = toSnapshotError(error);
+        this.#deps.log.debug({ event: 'credential_check_failed', kind, err }, 'cannot check a credential');
+        if (known && known.status !== 'not checked') return known;
+        return { kind, status: 'not checked', reason: err.message };
       }
     };
     const states = await Promise.all([
@@ -246,8 +248,8 @@ export class CredentialMonitor {
 
   async #examineToken(active: ActiveToken, source: SecretSource, signal: AbortSignal): Promise<Outcome> {
     const { creation, ttlMs, isRenewable, expiresAtMs } = active;
-    // Vault has refused the lookup, for example because the token has expired.
-    if (creation === undefined) return 'unchecked';
+    // This also happens if the token has expired.
+    if (creation === undefined) return { status: 'not checked', reason: 'Vault has refused to look it up' };
     if (ttlMs === 0) return 'no end in sight';
 
     // A program that has logged in for this token, such as Vault Agent, logs in again shortly before it ends.
@@ -270,13 +272,18 @@ export class CredentialMonitor {
     const nowMs = this.#deps.clock.monotonicMs();
     const secretHash = hash('sha256', active.token?.reveal() ?? '');
     const last = this.#tokenEnd?.secretHash === secretHash ? this.#tokenEnd : undefined;
-    if (last && nowMs < last.untilMs) return last.result;
+    if (last && nowMs < last.untilMs) return await last.result;
 
-    this.#tokenEnd = { secretHash, untilMs: nowMs + RETRY_MS, result: last?.result };
-    const remainingMs = await this.#session.measureRemainingLife(active, WEEK_MS + DAY_MS, signal);
-    const result = remainingMs === undefined ? undefined : this.#toWallClock(nowMs + remainingMs);
+    const result = this.#session
+      .measureRemainingLife(active, WEEK_MS + DAY_MS, signal)
+      .then((remainingMs) =>
+        remainingMs === undefined ? undefined : this.#toWallClock(nowMs + remainingMs),
+      );
+    // A failure is remembered, too. Otherwise, it would look like a token without an end until the retry.
+    this.#tokenEnd = { secretHash, untilMs: nowMs + RETRY_MS, result };
+    const endMs = await result;
     this.#tokenEnd = { secretHash, untilMs: nowMs + DAY_MS, result };
-    return result;
+    return endMs;
   }
 
   async #checkCertificate(): Promise<CredentialState | undefined> {
@@ -315,6 +322,7 @@ function toState(
   const before = known?.checksum === checksum ? known : undefined;
   if (outcome === 'unchecked') return before;
   if (outcome === 'no end in sight') return undefined;
+  if (outcome.status === 'not checked' && before) return before;
   // A failure keeps the time at which it began. The warning about an expiry follows from that expiry alone.
   const isFailure = outcome.status !== 'valid' && outcome.status !== 'needs wrapping token';
   const warn_at =

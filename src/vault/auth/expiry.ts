@@ -24,6 +24,7 @@ export const CredentialStateSchema = v.object({
    * - `unreadable`: the file with the secret ID cannot be read, because of `reason`.
    * - `needs wrapping token`: the token ends at `expires_at`, and the unwrapped secret ID does not last as
    *   long.
+   * - `not checked`: nothing is known, and the check has failed because of `reason`.
    */
   status: v.picklist([
     'valid',
@@ -34,6 +35,7 @@ export const CredentialStateSchema = v.object({
     'rejected',
     'unreadable',
     'needs wrapping token',
+    'not checked',
   ]),
   reason: v.optional(v.string()),
   /** When the credential stops working, in spite of all renewals. */

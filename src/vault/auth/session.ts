@@ -53,6 +53,8 @@ export interface ActiveToken extends TokenInfo {
   readonly obtainedAtMs: number;
   /** When the token expires, on the monotonic clock. */
   readonly expiresAtMs: number;
+  /** Whether the token might still have the long TTL that `measureRemainingLife` has asked for. */
+  readonly needsTtlReset?: boolean;
 }
 
 /**
@@ -113,7 +115,7 @@ export class Session {
 
   /** The background loop, which renews the token. `keepAlive` starts it only once. */
   #maintenance: Promise<void> | undefined;
-  /** Aborting this ends the current pause of the background loop. Each pause gets a new controller. */
+  /** Aborting this ends the current pause of the background loop. Each round gets a new controller. */
   #wakeMaintenance = new AbortController();
   /**
    * Why the background loop cannot renew or replace the token. Only that loop sets this field. Any successful
@@ -205,7 +207,7 @@ export class Session {
   /**
    * Returns how long renewals can keep the token alive, or undefined if that is at least `horizonMs`. No lookup
    * shows the maximum TTL of a token. So this asks for a long renewal, sees whether Vault caps it, and then
-   * sets the usual TTL again.
+   * sets the usual TTL again. If that fails, the background loop or `close` makes up for it.
    */
   async measureRemainingLife(
     active: ActiveToken,
@@ -216,11 +218,20 @@ export class Session {
     const server = await this.#deps.findServer(signal);
     // The signal must not cancel these requests, because the token would keep the long TTL.
     const renewal = { ...api.renewOwnToken(horizonMs / 1000), token: active.token };
-    const { auth, warnings } = await server.run(renewal, NEVER_ABORTED);
-    await this.#renew(active, NEVER_ABORTED);
-    // Only the warning tells a cap from the period of a periodic token, which also gets less than it asks for.
-    const isCapped = warnings.some((warning) => /^TTL of .* exceeded the effective max_ttl/.test(warning));
-    return isCapped ? auth.lease_duration * 1000 : undefined;
+    try {
+      const { auth, warnings } = await server.run(renewal, NEVER_ABORTED);
+      await this.#renew(active, NEVER_ABORTED);
+      // Only the warning tells a cap from the period of a periodic token, which also gets less than it asks for.
+      const isCapped = warnings.some((warning) => /^TTL of .* exceeded the effective max_ttl/.test(warning));
+      return isCapped ? auth.lease_duration * 1000 : undefined;
+    } catch (error) {
+      // Even a long renewal without a response might have been applied.
+      if (!hasCode(error, 'vault_denied')) {
+        this.#updateToken(active, { needsTtlReset: true });
+        this.#wakeMaintenance.abort();
+      }
+      throw error;
+    }
   }
 
   /**
@@ -236,6 +247,8 @@ export class Session {
       await Promise.allSettled([this.#maintenance, login]);
       const active = this.#active;
       this.#active = undefined;
+      if (active?.needsTtlReset && !active.isFromLogin)
+        await this.#renew(active, signal).catch(() => undefined);
       if (active) await this.revoke(active, signal);
     });
   }
@@ -347,6 +360,8 @@ export class Session {
    */
   async #maintain(signal: AbortSignal): Promise<void> {
     for (let failures = 0; !signal.aborted; ) {
+      // This comes first, so that a wake-up during the work below is not lost.
+      this.#wakeMaintenance = new AbortController();
       let pauseMs: number;
       try {
         pauseMs = await this.#renewIfDue(signal);
@@ -358,7 +373,6 @@ export class Session {
         pauseMs = retryDelayMs(failures);
         this.#setProblem(toSnapshotError(error));
       }
-      this.#wakeMaintenance = new AbortController();
       await waitFor(pauseMs, this.#deps.clock, anySignal([signal, this.#wakeMaintenance.signal]));
     }
   }
@@ -390,7 +404,7 @@ export class Session {
     // used until a tenth is left, and then replaced by a new login.
     const dueAtMs = expiresAtMs - ttlMs / (isRenewable ? 3 : 10);
     const waitMs = dueAtMs - this.#deps.clock.monotonicMs();
-    if (waitMs > 0) return Math.min(waitMs, CHECK_INTERVAL_MS);
+    if (waitMs > 0 && !active.needsTtlReset) return Math.min(waitMs, CHECK_INTERVAL_MS);
 
     if (isRenewable) await this.#renew(active, signal);
     else await this.#replace(active, signal);
@@ -407,14 +421,19 @@ export class Session {
       // As a token approaches its maximum TTL, each renewal grants less time. Stop renewing once a renewal
       // grants at most half of the previous TTL.
       const isRenewable = auth.renewable && ttlMs > active.ttlMs / 2;
-      this.#updateToken(active, { ttlMs, isRenewable, expiresAtMs: clock.monotonicMs() + ttlMs });
+      this.#updateToken(active, {
+        ttlMs,
+        isRenewable,
+        expiresAtMs: clock.monotonicMs() + ttlMs,
+        needsTtlReset: false,
+      });
     } catch (error) {
       const { httpStatus: status } = toSnapshotError(error);
       // These statuses mean that the token can never be renewed again. At the maximum TTL, Vault can also
       // respond with 500.
       const isFinal = status === 400 || status === 403 || (status === 500 && active.isFromLogin);
       if (!isFinal) throw error;
-      this.#updateToken(active, { isRenewable: false });
+      this.#updateToken(active, { isRenewable: false, needsTtlReset: false });
     }
   }
 

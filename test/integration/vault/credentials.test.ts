@@ -19,6 +19,7 @@ import {
 } from '../../support/fixtures/vault-client-fixture.ts';
 import { Authority } from '../../support/helpers/certificates.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { until } from '../../support/helpers/wait.ts';
 import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
 import { readRepositoryFile } from '../../support/repository/root.ts';
 import { appRole, createToken, SNAPSHOT_POLICY } from '../../support/servers/vault/vault-data.ts';
@@ -32,14 +33,17 @@ type Fields = Record<string, unknown>;
 /** A client behind a proxy that records its requests. */
 async function openNode(settings: Partial<VaultSettings>, saved: readonly CredentialState[] = []) {
   const paths: string[] = [];
+  const faults = { shouldFail: (_path: string) => false };
   const proxy = await proxyForTest(vault.address, async (exchange) => {
     paths.push(exchange.path);
+    if (faults.shouldFail(exchange.path)) return void exchange.outgoing.writeHead(502).end();
     await exchange.relay(await exchange.forward());
   });
   const clock = new ShiftedClock();
   const client = openVaultClient({ addr: proxy.address, ...settings }, { clock });
   const node = {
     client,
+    faults,
     credentials: saved,
     countRequests: (ending: string) => paths.filter((path) => path.endsWith(ending)).length,
     logIn: () => client.readMounts(NEVER_ABORTED),
@@ -215,6 +219,16 @@ describe('a secret ID that the token cannot look up', () => {
     expect(await node.warningsAfter(55 * HOUR_MS)).toEqual([]);
   });
 
+  it('is shown as not checked if Vault does not tell the permissions', async () => {
+    const node = await openNode((await createRole({})).login);
+    node.faults.shouldFail = (path) => path.endsWith('/capabilities-self');
+    expect((await node.client.check({}, NEVER_ABORTED)).at(-1)).toEqual({
+      check: 'secret_id',
+      result: 'note',
+      detail: expect.stringMatching(/^not checked: .*502/),
+    });
+  });
+
   it('gets a note from "check" with the missing permission', async () => {
     const role = await createRole({}, { canLookUp: false });
     const { client } = await openNode(role.login);
@@ -252,6 +266,23 @@ describe('a configured token', () => {
     } finally {
       await vault.write('sys/auth/token/tune', { max_lease_ttl: '768h', default_lease_ttl: '768h' });
     }
+  });
+
+  it.each([
+    'running',
+    'closing',
+  ])('gets its short TTL back after a failed renewal, while %s', async (when) => {
+    const token = await createToken(vault, { ttl: '1h' });
+    const node = await openWithToken(token);
+    node.faults.shouldFail = () => node.countRequests('/renew-self') > 1;
+    await node.warningsAfter(0);
+    await node.warningsAfter(MINUTE_MS);
+    expect(node.credentials).toMatchObject([{ status: 'not checked' }]);
+    expect(await ttlOf(token)).toBeGreaterThan(3600);
+
+    node.faults.shouldFail = () => false;
+    if (when === 'closing') await node.client.close();
+    await until('the short TTL', async () => (await ttlOf(token)) <= 3600);
   });
 
   it('has no end if it is periodic, even if only its role says so', async () => {

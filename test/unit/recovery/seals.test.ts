@@ -1,9 +1,14 @@
-import { expect, it } from 'vitest';
+import { once } from 'node:events';
+import { get } from 'node:http';
+import { join } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import type { Environment } from '../../../src/base/secret.ts';
 import { formatHostPort } from '../../../src/recovery/sandbox/isolation.ts';
+import { startCredentialService } from '../../../src/recovery/sandbox/seals/credential-service.ts';
 import { splitSeals } from '../../../src/recovery/sandbox/seals/seal-stanzas.ts';
 import { prepareSeals } from '../../../src/recovery/sandbox/seals/seals.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
 
 function prepare(hcl: string, variables: Environment = {}) {
   const env = { AWS_EC2_METADATA_DISABLED: 'true', AWS_CONFIG_FILE: '/nonexistent', ...variables };
@@ -65,7 +70,7 @@ it('leaves access keys in the stanza to the server', async () => {
 });
 
 it('keeps other stanzas, and settings that are not strings', async () => {
-  const body = '\n  disabled = true\n  ca = <<EOT\nab//cd#\nEOT\n';
+  const body = '\n  timeout = 10\n  ca = <<EOT\nab//cd#\nEOT\n';
   const hcl = `plugin_directory = "/plugins" /* seal "old" {} */\nseal "kmip" {${body}}`;
   expect(splitSeals(hcl).rest.trim()).toBe('plugin_directory = "/plugins"');
   expect((await prepare(hcl)).text).toContain(body);
@@ -76,4 +81,45 @@ it.each([
   ['seal "azurekeyvault" { environment = "Mars" }', 'unknown environment Mars'],
 ])('refuses %s', async (hcl, message) => {
   await expect(prepare(hcl)).rejects.toThrow(message);
+});
+
+it.each(['"true"', 'true'])('leaves out the old seal of a migration, with disabled = %s', async (value) => {
+  const old = `seal "gcpckms" { disabled = ${value} }`;
+  const { text, targets, identities } = await prepare(`${old}\nseal "awskms" { disabled = "false" }`);
+  expect(text).not.toContain('gcpckms');
+  expect(targets.map(formatHostPort)).toEqual(['kms.us-east-1.amazonaws.com:443']);
+  expect(identities).toMatchObject([{ kmsName: 'AWS KMS' }]);
+  await expect(prepare(old)).rejects.toThrow('every seal is disabled');
+});
+
+it('only accepts two seals of one cloud if they have the same identity', async () => {
+  const seal = (region: string, role: string) =>
+    `seal "awskms" { region = "${region}" role_arn = "${role}" }\n`;
+  expect((await prepare(seal('eu-west-1', 'a') + seal('eu-west-2', 'a'))).identities).toHaveLength(1);
+  await expect(prepare(seal('eu-west-1', 'a') + seal('eu-west-2', 'b'))).rejects.toThrow(
+    'two seals need different credentials for AWS KMS',
+  );
+});
+
+it.each([
+  [300_000, 200],
+  [-1, 503],
+])('responds to a failed renewal of credentials with %i ms left with %i', async (remainingMs, status) => {
+  const logins = [{ expiresAt: new Date(Date.now() + remainingMs), reveal: () => ({}) }];
+  const { identities } = await prepare('seal "awskms" {}');
+  const identity = {
+    ...identities[0]!,
+    logIn: async () => logins.pop() ?? Promise.reject(new Error('down')),
+  };
+  const socketPath = join(await scratchDirectory(), 'socket');
+  const failures: string[] = [];
+  onTestFinished(
+    await startCredentialService([identity], socketPath, NEVER_ABORTED, ({ message }) =>
+      failures.push(message),
+    ),
+  );
+  const request = async () =>
+    (await once(get({ socketPath, path: identity.path }), 'response'))[0].statusCode;
+  expect([await request(), await request()]).toEqual([status, status]);
+  expect(failures).toEqual(['no credentials for AWS KMS: down']);
 });

@@ -51,6 +51,7 @@ export const AZURE_SEAL: SealDefinition = {
         advice:
           'give this host or pod an identity that can use the key, ' +
           'or check "tenant_id", "client_id" and "client_secret" in "drill.seal_file"',
+        selectors: [tenant_id, client_id, domain],
         path: '/azure',
         // The SDK only uses the endpoint if there is a header, too. Its value does not matter.
         serverVariables: (url) => ({ IDENTITY_ENDPOINT: url.href, IDENTITY_HEADER: 'unused' }),

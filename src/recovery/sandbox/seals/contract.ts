@@ -33,6 +33,8 @@ export interface CloudIdentity {
   readonly kmsName: string;
   /** What to do if the login fails. */
   readonly advice: string;
+  /** The settings that select the identity, without secrets. Two stanzas with the same ones can share it. */
+  readonly selectors: readonly (string | undefined)[];
   /** The path that the server's SDK requests. */
   readonly path: string;
   /** Returns the environment variables that make the server's SDK send its request to this URL. */

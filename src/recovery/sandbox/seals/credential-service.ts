@@ -30,27 +30,26 @@ export async function startCredentialService(
   for (const identity of identities) cache.set(identity, await logIn(identity, signal));
 
   const stopped = new AbortController();
-  const currentCredentials = async (identity: CloudIdentity) => {
-    const cached = cache.get(identity);
-    const credentials = cached && !expiresSoon(cached) ? cached : await logIn(identity, stopped.signal);
-    cache.set(identity, credentials);
-    return credentials;
-  };
-
   let isFailing = false;
-  const service = createServer(async ({ url = '' }, response) => {
-    const identity = identities.find(({ path }) => path === url.split('?')[0]);
-    if (!identity) return void response.writeHead(404).end();
+  const renew = async (identity: CloudIdentity) => {
     try {
-      const body = JSON.stringify((await currentCredentials(identity)).reveal());
+      cache.set(identity, await logIn(identity, stopped.signal));
       isFailing = false;
-      response.writeHead(200, { 'Content-Type': 'application/json' }).end(body);
     } catch (error) {
       // The server retries, so only report the first of several failures in a row.
       if (!isFailing && !stopped.signal.aborted) onRenewalFailure(toLoginError(error, identity));
       isFailing = true;
-      response.writeHead(503).end();
     }
+  };
+
+  const service = createServer(async ({ url = '' }, response) => {
+    const identity = identities.find(({ path }) => path === url.split('?')[0]);
+    if (!identity) return void response.writeHead(404).end();
+    if (expiresWithin(cache.get(identity)!, MIN_LIFETIME_MS)) await renew(identity);
+    // If the renewal has failed, the old credentials can still be valid for some minutes.
+    const credentials = cache.get(identity)!;
+    if (expiresWithin(credentials, 0)) return void response.writeHead(503).end();
+    response.writeHead(200, { 'Content-Type': 'application/json' }).end(JSON.stringify(credentials.reveal()));
   });
   await once(service.listen(socketPath), 'listening');
   return () => {
@@ -68,8 +67,8 @@ export function credentialVariables(identities: readonly CloudIdentity[]): Reado
   return Object.assign({}, ...variables);
 }
 
-function expiresSoon({ expiresAt }: TemporaryCredentials): boolean {
-  return expiresAt !== undefined && expiresAt.getTime() - Date.now() < MIN_LIFETIME_MS;
+function expiresWithin({ expiresAt }: TemporaryCredentials, durationMs: number): boolean {
+  return expiresAt !== undefined && expiresAt.getTime() - Date.now() < durationMs;
 }
 
 async function logIn(identity: CloudIdentity, signal: AbortSignal): Promise<TemporaryCredentials> {

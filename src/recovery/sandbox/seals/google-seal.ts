@@ -31,6 +31,7 @@ export const GOOGLE_SEAL: SealDefinition = {
       advice:
         'give this host or pod a service account that can use the KMS key, ' +
         'or set "credentials" in "drill.seal_file" to the path of its key file',
+      selectors: [keyFile],
       path: '/computeMetadata/v1/instance/service-accounts/default/token',
       serverVariables: (url) => ({ GCE_METADATA_HOST: url.host }),
       logIn: (signal) => logIn(keyFile, { ...context, signal }),

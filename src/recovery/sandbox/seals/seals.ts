@@ -6,6 +6,7 @@
 // - aws-seal.ts, google-seal.ts and azure-seal.ts each find the address of a KMS, and log in to its cloud.
 // - credential-service.ts hands the resulting short-lived credentials to the server.
 
+import { isDeepStrictEqual } from 'node:util';
 import { SnapshotError } from '../../../errors.ts';
 import { type HostPort, hostPortsOfUrl } from '../isolation.ts';
 import { AWS_SEAL } from './aws-seal.ts';
@@ -43,7 +44,7 @@ export async function prepareSeals(
 ): Promise<PreparedSeals> {
   const { env } = context;
   const type = env.VAULT_SEAL_TYPE || env.BAO_SEAL_TYPE;
-  const seals = stanzas.length === 0 && type ? [{ type, settings: {}, body: '' }] : stanzas;
+  const seals = stanzas.length === 0 && type ? [{ type, settings: {}, body: '' }] : selectEnabled(stanzas);
 
   const texts: string[] = [];
   const targets: HostPort[] = [];
@@ -53,9 +54,35 @@ export async function prepareSeals(
     const { settings, url, identity } = await prepare(addVariables(seal.settings, variables, env), context);
     texts.push(formatSeal(seal, settings));
     if (url !== undefined) targets.push(...parseKmsUrl(url, seal.type));
-    if (identity) identities.push(identity);
+    if (identity && isNewIdentity(identity, identities)) identities.push(identity);
   }
   return { text: texts.join('\n'), targets, identities };
+}
+
+/** Matches Vault's spellings of true, with or without quotes. */
+const DISABLED = /\bdisabled"?\s*=\s*"?(true|t|1)\b/i;
+
+/** A node only needs a disabled seal to migrate from it. The isolated server starts empty, and never migrates. */
+function selectEnabled(stanzas: readonly SealStanza[]): readonly SealStanza[] {
+  const enabled = stanzas.filter(({ body }) => !DISABLED.test(body));
+  if (enabled.length > 0 || stanzas.length === 0) return enabled;
+  throw new SnapshotError('config_invalid', 'drill.seal_file: every seal is disabled', {
+    advice: 'remove "disabled" from the seal that the cluster had when the snapshot was taken',
+  });
+}
+
+/** Throws if the cloud already has another identity, because the server's SDK cannot say which one it asks for. */
+function isNewIdentity(
+  { path, selectors, kmsName }: CloudIdentity,
+  known: readonly CloudIdentity[],
+): boolean {
+  const earlier = known.find((identity) => identity.path === path);
+  if (earlier === undefined) return true;
+  if (isDeepStrictEqual(earlier.selectors, selectors)) return false;
+  const message = `drill.seal_file: two seals need different credentials for ${kmsName}`;
+  throw new SnapshotError('config_invalid', message, {
+    advice: 'keep only one of them, or let both log in with the same settings',
+  });
 }
 
 /**

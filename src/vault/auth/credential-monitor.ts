@@ -11,7 +11,7 @@ import type { SecretSource } from '../../base/secret.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS, WEEK_MS } from '../../base/units.ts';
 import { isSystemdCredential } from '../../configuration/local-secrets.ts';
 import { authMethodOf } from '../../configuration/login.ts';
-import { hasCode, throwIfAborted, toSnapshotError } from '../../errors.ts';
+import { hasCode, ignoreCodes, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import * as api from '../api.ts';
 import { readClientCertificate } from '../http/tls.ts';
 import { type CredentialState, needsAttention, planWarning } from './expiry.ts';
@@ -41,6 +41,8 @@ export class CredentialMonitor {
   readonly #deps: SessionDeps;
   /** The secret ID is not looked up before this time on the monotonic clock. */
   #nextLookupMs = 0;
+  /** The hash of the secret ID at the last attempt. A different one in its file is looked up right away. */
+  #lastSecretHash: string | undefined;
   #testLogin: Remembered<Finding> | undefined;
   #tokenEnd: Remembered<Promise<number | undefined>> | undefined;
 
@@ -98,7 +100,8 @@ export class CredentialMonitor {
     const source = settings.secret_id;
     if (authMethodOf(settings) !== 'approle' || source === undefined) return undefined;
     const isUrgent = known !== undefined && needsAttention(known, clock.now());
-    if (!isUrgent && clock.monotonicMs() < this.#nextLookupMs) return known;
+    const isDue = isUrgent || clock.monotonicMs() >= this.#nextLookupMs;
+    if (!isDue && !(await this.#hasFileChanged(source))) return known;
 
     const active = this.#session.activeToken;
     const isWrapped = settings.vault_auth_options?.wrapped === true;
@@ -106,6 +109,7 @@ export class CredentialMonitor {
     let secretId: string;
     try {
       secretId = await readText(source);
+      if (active) this.#lastSecretHash = hash('sha256', secretId);
     } catch (error) {
       // Without a token, the failed login reports this. A secret store has its own alerts.
       if (!active || !source.path || !hasCode(error, 'secret_unavailable')) throw error;
@@ -121,6 +125,12 @@ export class CredentialMonitor {
       this.#nextLookupMs = clock.monotonicMs() + CHECK_INTERVAL_MS;
     }
     return toState('secret_id', source, secretId, outcome, known);
+  }
+
+  /** An unreadable file counts as unchanged, because it can be missing for a moment while it is replaced. */
+  async #hasFileChanged(source: SecretSource): Promise<boolean> {
+    const secretId = source.path && (await ignoreCodes(readText(source), 'secret_unavailable'));
+    return !!secretId && hash('sha256', secretId) !== this.#lastSecretHash;
   }
 
   async #examineSecretId(

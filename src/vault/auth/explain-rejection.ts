@@ -17,9 +17,16 @@ export function explainRejection(rejection: SnapshotError, settings: LoginSettin
   // An error with its own advice has another cause, such as a missing auth method.
   if (!rejection.hasDefaultAdvice) return rejection;
 
+  const isAppRole = authMethodOf(settings) === 'approle';
+  if (isAppRole && !settings.secret_id)
+    return rejection.reworded({
+      advice: 'set "secret_id". If the role needs none, check "role_id" and the auth mount',
+    });
+
   const steps = [rejection.advice];
+  if (isAppRole) steps.push('If the secret_id is no longer valid, create a new one');
   const sources = [settings.role_id, settings.secret_id];
   if (sources.some((source) => source && isSystemdCredential(source))) steps.push(RESTART_ADVICE);
-  if (authMethodOf(settings) === 'approle') steps.push(UNLOCK_ADVICE);
+  if (isAppRole) steps.push(UNLOCK_ADVICE);
   return rejection.reworded({ advice: steps.join('. ') });
 }

@@ -131,6 +131,16 @@ describe('a secret ID', () => {
     expect(await restarted.warningsAfter(HOUR_MS)).toEqual([]);
   });
 
+  it('is looked up again as soon as its file changes', async () => {
+    const role = await createRole({});
+    const node = await openLoggedIn(role.login);
+    await node.warningsAfter(0);
+    await node.warningsAfter(MINUTE_MS);
+    expect(node.countRequests('/secret-id/lookup')).toBe(1);
+    await writeFile(role.file, randomUUID());
+    expect(await node.warningsAfter(2 * MINUTE_MS)).toEqual([GONE]);
+  });
+
   it('is reported before its last use, which the checks do not spend', async () => {
     const role = await createRole({ secret_id_num_uses: 3 });
     const node = await openLoggedIn({ ...role.login, vault_auth_options: { unlimited_uses: true } });

@@ -215,6 +215,12 @@ async function prepareStanzas({ loaded, host, signal }: Recovery, needsKms: bool
   const { text, targets, identities } = needsKms
     ? await prepareSeals(seals, { env: loaded.revealEnvironment(), trustedUsers, signal })
     : { text: '', targets: [], identities: [] };
+  if (needsKms && seal_file === undefined && text === '')
+    throw new SnapshotError('refused', 'the snapshot needs its KMS, but "drill.seal_file" is not set', {
+      advice:
+        'copy the "seal" stanza of a node to a file, and set "drill.seal_file" to its path. ' +
+        'If the KMS key is lost, add --keys FILE with the emergency kit',
+    });
   const addresses = new Set([...targets, ...allow.map(splitHostPort)].map(formatHostPort));
   return { text: `${rest}\n${text}`, targets: [...addresses].map(splitHostPort), identities };
 }

@@ -123,3 +123,9 @@ it.each([
   expect([await request(), await request()]).toEqual([status, status]);
   expect(failures).toEqual(['no credentials for AWS KMS: down']);
 });
+
+it('exchanges access keys at its own KMS, not at the endpoint of a bucket, and says if that is down', async () => {
+  const env = { AWS_ACCESS_KEY_ID: 'a', AWS_SECRET_ACCESS_KEY: 'b', AWS_ENDPOINT_URL: 'http://127.0.0.1:2' };
+  const { identities } = await prepare('seal "awskms" { endpoint = "http://127.0.0.1:1" }', env);
+  await expect(identities[0]!.logIn(NEVER_ABORTED)).rejects.toThrow('cannot reach the KMS at 127.0.0.1:1');
+});

@@ -156,13 +156,15 @@ async function findCredentials(
   signal: AbortSignal,
 ): Promise<AwsCredentials> {
   const sdk = await import('@aws-sdk/credential-providers');
-  const endpoint = configuredStsUrl(env);
+  const endpoint = env.AWS_ENDPOINT_URL_STS;
   const clientConfig = {
     requestHandler: { handle: (request: SdkRequest) => sendForSdk(request, connectionOptions(env), signal) },
     // Without a logger, the SDK prints warnings to stderr.
     logger: NO_LOG,
     region: settings.region,
     ...(endpoint && { endpoint }),
+    // On this host, AWS_ENDPOINT_URL is usually meant for a bucket at another provider.
+    ...(env.AWS_ENDPOINT_URL && { ignoreConfiguredEndpointUrls: true }),
   };
   const roleSessionName = settings.role_session_name || env.AWS_ROLE_SESSION_NAME || SESSION_NAME;
   const webIdentityTokenFile = settings.web_identity_token_file || env.AWS_WEB_IDENTITY_TOKEN_FILE;
@@ -178,10 +180,6 @@ async function findCredentials(
   if (!settings.role_arn) return hostCredentials;
   const params = { RoleArn: settings.role_arn, RoleSessionName: roleSessionName };
   return await sdk.fromTemporaryCredentials({ params, masterCredentials: hostCredentials, clientConfig })();
-}
-
-function configuredStsUrl(env: Environment): string | undefined {
-  return env.AWS_ENDPOINT_URL_STS || env.AWS_ENDPOINT_URL || undefined;
 }
 
 function connectionOptions(env: Environment) {
@@ -206,7 +204,7 @@ async function getSessionToken(
   ]);
   const { hostname: kmsHost } = new URL(endpoint);
   const isAws = [domainOf(region), 'api.aws'].some((domain) => kmsHost.endsWith(`.${domain}`));
-  const url = new URL(configuredStsUrl(env) ?? (isAws ? serviceUrl('sts', region) : endpoint));
+  const url = new URL(env.AWS_ENDPOINT_URL_STS || (isAws ? serviceUrl('sts', region) : endpoint));
   const exchangeError = (reason: string, advice: string) =>
     new SnapshotError('failed', `cannot exchange the access key for AWS KMS at ${url.host}: ${reason}`, {
       advice,
@@ -225,7 +223,10 @@ async function getSessionToken(
     connectionOptions(env),
     signal,
   ).catch((error: unknown) => {
-    throw exchangeError(reasonOf(error), NO_STS_ADVICE);
+    if (isAws || env.AWS_ENDPOINT_URL_STS) throw exchangeError(reasonOf(error), NO_STS_ADVICE);
+    throw new SnapshotError('failed', `cannot reach the KMS at ${url.host}: ${reasonOf(error)}`, {
+      advice: 'check that the KMS is running, and that "endpoint" in "drill.seal_file" is its address',
+    });
   });
 
   const element = (name: string) => new RegExp(`<${name}>\\s*([^<\\s]+)\\s*</${name}>`).exec(text)?.[1];

@@ -45,8 +45,11 @@ export async function startCredentialService(
   const service = createServer(async ({ url = '' }, response) => {
     const identity = identities.find(({ path }) => path === url.split('?')[0]);
     if (!identity) return void response.writeHead(404).end();
-    if (expiresWithin(cache.get(identity)!, MIN_LIFETIME_MS)) await renew(identity);
-    // If the renewal has failed, the old credentials can still be valid for some minutes.
+    const cached = cache.get(identity)!;
+    const renewal = expiresWithin(cached, MIN_LIFETIME_MS) ? renew(identity) : undefined;
+    // After a failed renewal, the old credentials can still be valid for some minutes. The server then does not
+    // wait for further attempts, because it asks before each request to the KMS.
+    if (!isFailing || expiresWithin(cached, 0)) await renewal;
     const credentials = cache.get(identity)!;
     if (expiresWithin(credentials, 0)) return void response.writeHead(503).end();
     response.writeHead(200, { 'Content-Type': 'application/json' }).end(JSON.stringify(credentials.reveal()));

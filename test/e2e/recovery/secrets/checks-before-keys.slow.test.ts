@@ -206,7 +206,7 @@ it('reports a missing seal stanza, and creates and uses an emergency kit with ty
   const withoutKms = await prepareHost({}, cluster.source);
   await expectExitBeforeKeys(
     startInTerminal(withoutKms, ['shell']),
-    'its seal is shamir, but the snapshot needs transit',
+    'the snapshot needs its KMS, but "drill.seal_file" is not set',
     5,
   );
 

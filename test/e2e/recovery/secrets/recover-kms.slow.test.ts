@@ -49,6 +49,13 @@ it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or 
 
   const deleteSecret = () => source.request('DELETE', 'app/secret', undefined, source.rootToken);
   await deleteSecret();
+  const keyless = join(fixture.directory, 'keyless.json');
+  await writeFile(keyless, JSON.stringify({ base: fixture.config, recovery: { shares: [] } }), {
+    mode: 0o600,
+  });
+  const withoutKeys = await fixture.call(['recover', 'app/secret', '--json', '--yes', '--config', keyless]);
+  expect(JSON.stringify(withoutKeys)).toContain('needs the recovery keys');
+
   const withKms = await call('recover', 'app/secret');
   expect(withKms, withKms.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
   expect(withKms.stderr).toContain('opening the snapshot with its KMS');

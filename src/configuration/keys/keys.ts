@@ -133,7 +133,8 @@ export const GENERAL_KEYS = {
   }),
   spool_path: defineKey(
     'path',
-    'The state directory, which also has the temporary copies of snapshots. Default: `/var/lib/vault-snapshotd`. ' +
+    'The state directory, which also has the temporary copies of snapshots. Default: `/var/lib/vault-snapshotd`, ' +
+      'or `~/.local/state/vault-snapshotd` for a user who cannot write there. ' +
       'Other users must not have write access to it or its parent, so never use `/tmp`. ' +
       'Root has its own directory next to it.',
   ),

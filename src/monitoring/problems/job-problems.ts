@@ -133,7 +133,7 @@ export function* checkDrill({ node, jobs, destinations }: ClusterState, now: Dat
 function withNextDrill(failure: Failure, host: string): Cause {
   const cause = toCause(failure);
   if (failure.code === 'stale') {
-    const prevention = `shorten "frequency", or allow older data with "drill.max_age" on ${host}`;
+    const prevention = `shorten "frequency", or allow older data with "drill.max_age" or --max-age on ${host}`;
     return { ...cause, advice: advise`run ${cli('snapshot')} on the leader. Then ${prevention}` };
   }
   // For a damaged copy, the error's own advice does not fit. It was written for a corrupt download from

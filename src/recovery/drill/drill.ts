@@ -66,6 +66,10 @@ export async function drillCluster(
   beforeKeys: Recovery,
   options: DrillOptions,
 ): Promise<readonly DrillReport[]> {
+  if (options.maxAge !== undefined && (options.snapshot || options.before))
+    throw new SnapshotError('usage', '--max-age only applies to the latest snapshot', {
+      advice: 'leave out --max-age, or do not select a snapshot',
+    });
   let recovery: Recovery = { ...beforeKeys, binary: options.rehearse };
   if (recovery.askForKeys) {
     const outcome = await checkBeforeKeys(recovery, options);

@@ -82,9 +82,29 @@ describe('with variables', () => {
     expect(stdout + json.stdout).not.toContain(SECRET);
   });
 
+  it('refuses --max-age for a drill of a selected snapshot', async () => {
+    const { env } = await createFixture();
+    const { code, stderr } = await runInProcess(['drill', '--max-age', '5h', '--before', '1d'], { env });
+    expect([code, stderr]).toEqual([
+      2,
+      expect.stringContaining('--max-age only applies to the latest snapshot'),
+    ]);
+  });
+
+  it('shows no password of a URL', async () => {
+    const { env: variables } = await createFixture();
+    const bucket = { s3_bucket: 'acme', s3_endpoint: 'http://user:hunter2@minio:9000' };
+    const env = { ...variables, VAULT_SNAPSHOTD_AWS_STORAGE: JSON.stringify(bucket) };
+    const { stdout } = await runInProcess(['check', '--offline', '--settings'], { env });
+    expect(stdout).toContain('http://user:[secret]@minio:9000');
+    expect(stdout).not.toContain('hunter2');
+  });
+
   it('only asks the daemon for a snapshot if it has the same variables', async () => {
     const { home, env, listSnapshots } = await createFixture();
-    await startInProcess([], { env }).line(/run_done/);
+    const daemon = startInProcess([], { env });
+    await daemon.line(/config=environment|"config":"environment"/);
+    await daemon.line(/run_done/);
 
     const same = await runInProcess(['--once'], { env: { ...env, VAULT_SNAPSHOTD_LOG_LEVEL: 'debug' } });
     expect(same.stderr).toContain('daemon_asked');

@@ -1,19 +1,13 @@
-import { finished, type Readable } from 'node:stream';
-import { releaseBuffer } from '../base/async/chunks.ts';
+import type { Readable } from 'node:stream';
+import { DoubleBuffer } from '../base/async/double-buffer.ts';
 import { IdleTimeout, withTimeout } from '../base/async/timeout.ts';
 import type { Secret } from '../base/secret.ts';
 import { SnapshotError, throwIfAborted } from '../errors.ts';
 import { SNAPSHOT_API_PATH, unreachableError, vaultError } from './errors.ts';
-import { SOCKET_READ_BYTES } from './http/connections.ts';
 import type { Server } from './http/server.ts';
 
 /** This timeout is long, because Vault reads all of its data once before it sends the first byte. */
 const FIRST_BYTE_TIMEOUT_MS = 10 * 60_000;
-/**
- * The response is passed on in chunks of at least this size, because smaller chunks would slow down the
- * verification of the snapshot.
- */
-const CHUNK_BYTES = 512 * 1024;
 
 export interface SnapshotRequest {
   readonly token: Secret | undefined;
@@ -80,61 +74,6 @@ function readInLargeChunks(
     }
   }
   return yieldChunks();
-}
-
-/**
- * Collects a stream in two buffers: one buffer is filled while the consumer uses the other buffer. Node's own
- * iterator would copy every byte into new memory, and 70 MB would accumulate before the garbage collector
- * runs.
- */
-class DoubleBuffer {
-  readonly #stream: Readable;
-  // Each buffer has room for one more read from the socket when it is almost full.
-  #filling = Buffer.allocUnsafeSlow(CHUNK_BYTES + SOCKET_READ_BYTES);
-  #spare = Buffer.allocUnsafeSlow(CHUNK_BYTES + SOCKET_READ_BYTES);
-  #filledBytes = 0;
-  #hasEnded = false;
-  #error: unknown;
-  #wakeConsumer = (): void => undefined;
-
-  constructor(stream: Readable, onData: () => void) {
-    this.#stream = stream;
-    stream.on('data', (part: Uint8Array) => {
-      this.#filling.set(part, this.#filledBytes);
-      this.#filledBytes += part.length;
-      releaseBuffer(part);
-      onData();
-      if (this.#filledBytes < CHUNK_BYTES) return;
-      stream.pause();
-      this.#wakeConsumer();
-    });
-    finished(stream, (error) => {
-      this.#hasEnded = true;
-      this.#error = error;
-      this.#wakeConsumer();
-    });
-  }
-
-  waitForChunk(): Promise<void> {
-    return new Promise((resolve) => {
-      this.#wakeConsumer = resolve;
-      if (this.#filledBytes >= CHUNK_BYTES || this.#hasEnded) resolve();
-    });
-  }
-
-  /**
-   * Returns the collected bytes, and continues with the other buffer. Call this after `waitForChunk`. Returns
-   * undefined at the end of the stream, and throws if the stream has failed.
-   */
-  takeChunk(): Buffer | undefined {
-    if (this.#error) throw this.#error;
-    if (this.#filledBytes === 0) return undefined;
-    const chunk = this.#filling.subarray(0, this.#filledBytes);
-    [this.#filling, this.#spare] = [this.#spare, this.#filling];
-    this.#filledBytes = 0;
-    this.#stream.resume();
-    return chunk;
-  }
 }
 
 function stallError(reason: string): SnapshotError {

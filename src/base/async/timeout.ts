@@ -10,7 +10,7 @@
 // alive while their timer runs. `bestEffort` and `abandonAfter` are thin wrappers of `withTimeout`.
 //
 // The other files in `async/` retry operations (`retry.ts`), limit concurrency (`parallel.ts`), read and hash
-// streams (`chunks.ts`), and share values across reloads (`shared-cache.ts`).
+// streams (`chunks.ts`, `double-buffer.ts`), and share values across reloads (`shared-cache.ts`).
 
 import { constants } from 'node:os';
 import { abortReason, SnapshotError, throwIfAborted, toExpectedError } from '../../errors.ts';

@@ -1,6 +1,7 @@
 import type { Agent } from 'node:http';
 import type { OnReadOpts, Socket } from 'node:net';
 import type { SecureContext } from 'node:tls';
+import { SOCKET_READ_BYTES } from '../../base/async/double-buffer.ts';
 import { createAgent, type HttpRoute, IDLE_CONNECTION_MS } from '../../base/http/agent.ts';
 import {
   exchange,
@@ -11,12 +12,6 @@ import {
 } from '../../base/http/client.ts';
 import { toConnectionError } from '../../base/http/connection-error.ts';
 import { loadSecureContext, type TlsSettings } from './tls.ts';
-
-/**
- * The size of the read buffer of a client with a single connection, which snapshots are downloaded with. No
- * chunk of such a client's responses is larger.
- */
-export const SOCKET_READ_BYTES = 256 * 1024;
 
 /**
  * How many connections a client uses:

@@ -8,6 +8,7 @@
 // - `protection.ts` compares the locks, keys and storage class of an object with the settings.
 
 import { createHash } from 'node:crypto';
+import { readBody } from '../../../base/async/double-buffer.ts';
 import { parse } from '../../../base/schema.ts';
 import { SnapshotError } from '../../../errors.ts';
 import type { Driver, DriverDefinition, DriverDeps, ObjectHistory } from '../../contract.ts';
@@ -87,7 +88,7 @@ async function openGcs(settings: GcsSettings, deps: DriverDeps): Promise<Driver>
     async *read(key, signal) {
       const readOptions = { validation: false, decompress: false, ...bucket.payerParams };
       try {
-        yield* (await findFile(key, signal)).createReadStream(readOptions);
+        yield* readBody((await findFile(key, signal)).createReadStream(readOptions));
       } catch (error) {
         throw parseDownloadError(error);
       }

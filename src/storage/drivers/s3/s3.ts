@@ -12,6 +12,7 @@
 //   lock after the upload if the service has ignored it.
 // - `errors.ts` classifies errors, and recognizes those that lead to an adaptation.
 
+import { readBody } from '../../../base/async/double-buffer.ts';
 import { isObjectKey } from '../../../base/object-key.ts';
 import { ABANDONED_AFTER_MS } from '../../../snapshot/leftover.ts';
 import { isDaemonKey } from '../../../snapshot/name.ts';
@@ -132,7 +133,7 @@ async function openS3(settings: S3Settings, deps: DriverDeps): Promise<Driver> {
     },
 
     async *read(key, signal) {
-      yield* await reader.read(key, signal);
+      yield* readBody(await reader.read(key, signal));
     },
 
     async stat(key, abortSignal) {

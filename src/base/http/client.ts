@@ -11,8 +11,7 @@ import {
   type IncomingMessage,
 } from 'node:http';
 import { request as httpsRequest } from 'node:https';
-import type { Readable } from 'node:stream';
-import { pipeline } from 'node:stream/promises';
+import type { Readable, Writable } from 'node:stream';
 import { TLSSocket } from 'node:tls';
 import { readUpTo } from '../async/chunks.ts';
 import { NEVER_ABORTED, timedOut, withTimeout } from '../async/timeout.ts';
@@ -24,7 +23,10 @@ export interface HttpRequest {
   readonly method: string;
   readonly url: URL;
   readonly headers?: Readonly<Record<string, string>>;
-  /** A stream is sent with chunked encoding, unless `headers` has a `Content-Length`. */
+  /**
+   * A stream is sent with chunked encoding, unless `headers` has a `Content-Length`. It can reuse the memory
+   * of its chunks.
+   */
   readonly body?: string | AsyncIterable<Uint8Array> | undefined;
 }
 
@@ -91,7 +93,7 @@ export async function exchange(
   // read, the caller knows that nothing was sent.
   whenConnected(outgoing, () => {
     connected.resolve();
-    if (typeof body === 'object') pipeline(body, outgoing).catch(responded.reject);
+    if (typeof body === 'object') writeBody(outgoing, body).catch(responded.reject);
     else outgoing.end(body);
   });
   outgoing.once('response', (response) => {
@@ -116,6 +118,36 @@ export async function exchange(
 
   const response = await responded.promise;
   return { status: response.statusCode ?? 0, headers: response.headers, body: response };
+}
+
+/**
+ * Sends the body of a request, and destroys the request if that fails. Unlike `pipeline`, this only asks for
+ * the next chunk when the previous chunk has been sent, so all chunks can share one buffer.
+ */
+export async function writeBody(outgoing: Writable, body: AsyncIterable<Uint8Array>): Promise<void> {
+  // A request that is destroyed does not always call back for its pending write.
+  const closed = new AbortController();
+  outgoing.once('error', (error) => closed.abort(error));
+  outgoing.once('close', () => closed.abort(closedEarlyError()));
+  try {
+    for await (const chunk of body) {
+      closed.signal.throwIfAborted();
+      const written = Promise.withResolvers<void>();
+      closed.signal.onabort = () => written.reject(closed.signal.reason);
+      // A failed write also closes the request, which then reports the cause.
+      outgoing.write(chunk, (error) => error || written.resolve());
+      await written.promise;
+    }
+    outgoing.end();
+  } catch (error) {
+    // If the request itself has failed, destroying it would discard an early response that gives the reason.
+    if (!closed.signal.aborted) outgoing.destroy(error instanceof Error ? error : undefined);
+    throw error;
+  }
+}
+
+function closedEarlyError(): Error {
+  return Object.assign(new Error('the connection closed during the request'), { code: 'ECONNRESET' });
 }
 
 /**

@@ -18,7 +18,17 @@ import type { Storage } from '../../../src/storage/storage.ts';
 import { readBytes } from '../../../src/storage/store.ts';
 import { sha256Hex } from '../helpers/sha256.ts';
 import { type DestinationOptions, openStorage } from './open-storage.ts';
-import { contentOf, KEY, keysOf, PREFIX, put, putWithAlias, RETRY, startHeldUpload } from './operations.ts';
+import {
+  contentOf,
+  fileOf,
+  KEY,
+  keysOf,
+  PREFIX,
+  put,
+  putWithAlias,
+  RETRY,
+  startHeldUpload,
+} from './operations.ts';
 
 const MIB = 1024 * 1024;
 
@@ -55,6 +65,25 @@ export function describeBucket(
   limits: Limits = {},
 ): void {
   describeStorage(name, make, limits);
+
+  it(`sends parts to ${name} from the spool, and stores nothing if the disk changes one`, async () => {
+    const { destination, cleanUp } = await make();
+    const storage = openStorage(destination);
+    onTestFinished(async () => {
+      storage.close();
+      await cleanUp?.();
+    });
+    const content = randomBytes(11 * MIB);
+    const changed = Buffer.from(content);
+    changed[6 * MIB] = ~changed[6 * MIB]!;
+    await expect(put(storage, content, { file: fileOf(changed) })).rejects.toMatchObject({
+      code: 'spool_failed',
+      message: expect.stringContaining('the disk returned different data than was verified'),
+    });
+    expect(await keysOf(storage)).toEqual([]);
+    await put(storage, content, { file: fileOf(content) });
+    expect(sha256Hex(await contentOf(storage))).toBe(sha256Hex(content));
+  });
 
   const behavior = limits.canOverwrite ? 'cannot refuse' : 'refuses';
   it(`${behavior} to overwrite an object in ${name} that appears during the upload`, async () => {

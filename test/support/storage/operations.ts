@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { RetryOptions } from '../../../src/base/async/retry.ts';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { baseName, keyPrefix, objectKey } from '../../../src/base/object-key.ts';
+import type { GrowingFile } from '../../../src/snapshot/receive.ts';
 import { storeAlias } from '../../../src/storage/snapshots/alias.ts';
 import type { Storage } from '../../../src/storage/storage.ts';
 import { type NewObject, type StoreResult, store } from '../../../src/storage/store.ts';
@@ -31,6 +32,16 @@ export async function* chunksOf(content: Uint8Array): AsyncGenerator<Uint8Array,
     yield buffer.subarray(0, part.length);
     buffer.fill('wrong');
   }
+}
+
+/** Returns a local file with this content, as a new snapshot has one. It cannot be linked or opened. */
+export function fileOf(content: Uint8Array): GrowingFile {
+  return {
+    range: (start, end) => chunksOf(content.subarray(start, end)),
+    link: async () => false,
+    open: () => Promise.reject(new Error('this file only exists in memory')),
+    complete: async () => undefined,
+  };
 }
 
 type Change = Partial<NewObject> & { readonly retries?: RetryOptions; readonly signal?: AbortSignal };

@@ -10,9 +10,18 @@
 import { createHash, randomBytes } from 'node:crypto';
 import type { Readable } from 'node:stream';
 import type { BlockBlobClient, ContainerClient, RequestPolicyFactory } from '@azure/storage-blob';
+import { readBody } from '../../../base/async/double-buffer.ts';
 import { fieldOf } from '../../../base/fields.ts';
 import type { Driver, DriverDefinition, DriverDeps } from '../../contract.ts';
-import { combinePartChecksums, createMd5, type Part, PartChecksums, sendParts } from '../../parts.ts';
+import {
+  combinePartChecksums,
+  createMd5,
+  growingSize,
+  type Part,
+  PartBody,
+  PartChecksums,
+  sendParts,
+} from '../../parts.ts';
 import { hasLockEnded } from '../../protection.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { accessWithSecret, authorizeCopy, createIdentityCredential } from './credentials.ts';
@@ -121,9 +130,9 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
       getContainer,
       encryptionOptions,
     }),
-    checksum: () => new PartChecksums(BLOCK_CHECKSUM),
+    checksum: () => new PartChecksums(BLOCK_CHECKSUM, growingSize),
 
-    async put(key, source, { role, replaces, checksum, copyOf, probe }, signal) {
+    async put(key, source, { role, replaces, checksum, file, copyOf, probe }, signal) {
       const client = await getContainer();
       const blob = client.getBlockBlobClient(key);
       const commonOptions = {
@@ -135,9 +144,11 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
       // random ID of its upload, or the uploads could overwrite each other's blocks.
       const uploadId = randomBytes(12).toString('hex');
       const blockIds: string[] = [];
-      const sendPart = async ({ bytes, number, offset, sum }: Part, abortSignal: AbortSignal) => {
+      const sendPart = async (part: Part, abortSignal: AbortSignal) => {
+        const { number, offset, length } = part;
         // An empty blob has no blocks.
-        if (bytes.length === 0) return;
+        if (length === 0) return;
+        const sum = (checksum as PartChecksums).of(number);
         // Azure verifies a block's MD5 during the upload, but later only reports the block's name. So the
         // name contains the MD5, from which `stat` computes the blob's checksum. Azure requires all names to
         // have the same length.
@@ -146,7 +157,9 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
         blockIds[number - 1] = blockId;
         const options = { ...commonOptions, abortSignal };
         if (!copyOf) {
-          await blob.stageBlock(blockId, bytes, bytes.length, { ...options, transactionalContentMD5: sum });
+          // The SDK calls this function again if it retries the request.
+          const body = () => new PartBody(part);
+          await blob.stageBlock(blockId, body, length, { ...options, transactionalContentMD5: sum });
           return;
         }
 
@@ -159,10 +172,10 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
           abortSignal,
         );
         const copyOptions = { ...options, ...access, sourceContentMD5: sum };
-        await blob.stageBlockFromURL(blockId, url, offset, bytes.length, copyOptions);
+        await blob.stageBlockFromURL(blockId, url, offset, length, copyOptions);
       };
 
-      await sendParts(source, checksum as PartChecksums, sendPart, signal);
+      await sendParts({ source, file, sizeOf: growingSize }, sendPart, signal);
       await blob.commitBlockList(blockIds, {
         ...blobOptions,
         // Only snapshots and manifests are locked. Other objects, such as the catalog, are deleted or
@@ -187,7 +200,7 @@ async function openAzure(settings: AzureSettings, deps: DriverDeps): Promise<Dri
     async *read(key, abortSignal) {
       const blob = (await getContainer()).getBlobClient(key);
       const response = await blob.download(0, undefined, { abortSignal, ...(await encryptionOptions()) });
-      yield* response.readableStreamBody as Readable;
+      yield* readBody(response.readableStreamBody as Readable);
     },
 
     async stat(key, abortSignal) {

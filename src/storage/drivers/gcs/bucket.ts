@@ -1,5 +1,6 @@
 import type { Agent } from 'node:http';
 import { fieldOf } from '../../../base/fields.ts';
+import { exchange, type HttpRequest, openRequest, readText } from '../../../base/http/client.ts';
 import { parse } from '../../../base/schema.ts';
 import { throwIfAborted } from '../../../errors.ts';
 import type { DriverDeps } from '../../contract.ts';
@@ -12,21 +13,17 @@ import type { GcsSettings } from './settings.ts';
 
 export const OBJECT_FIELDS = 'name,size,timeCreated,md5Hash,generation';
 const MAX_PAGE_SIZE = 1_000;
+const MAX_RESPONSE_BYTES = 1024 * 1024;
 
 interface Connection {
   readonly Storage: typeof import('@google-cloud/storage').Storage;
   readonly google: typeof import('google-auth-library');
   readonly endpoint: string;
-  /** All requests except uploads share this HTTP agent. */
   readonly agent: Agent;
   getAuthHeaders(): Promise<Headers>;
 }
 
-/** An upload has its own HTTP agent, and can change the headers of each of its requests. */
-interface UploadTransport {
-  readonly agent: Agent;
-  adjustHeaders(headers: Headers): void;
-}
+export type SessionRequest = Pick<HttpRequest, 'headers' | 'body'>;
 
 export class GcsBucket {
   /**
@@ -60,16 +57,11 @@ export class GcsBucket {
     return new GcsBucket({ Storage, google, endpoint, agent, getAuthHeaders }, settings, deps);
   }
 
-  /** The caller must destroy this agent. */
-  createUploadAgent(): Promise<Agent> {
-    return createSdkAgent(new URL(this.#connection.endpoint), this.#deps);
-  }
-
   /**
    * Returns the SDK's client for the bucket, for one operation. The SDK sends every request through its auth
    * client, so that is where this adds our headers, our HTTP agent and the signal.
    */
-  sdkClient(signal: AbortSignal, upload?: UploadTransport) {
+  sdkClient(signal: AbortSignal, { retries = false } = {}) {
     const { Storage, google, endpoint, agent, getAuthHeaders } = this.#connection;
     const authClient = new google.PassThroughClient();
     const request = authClient.request.bind(authClient);
@@ -79,18 +71,16 @@ export class GcsBucket {
       // Remove the header with which the SDK asks for compressed downloads, because the SDK does not
       // decompress them.
       headers.delete('accept-encoding');
-      upload?.adjustHeaders(headers);
 
-      // The URL of an upload session can name another host, but we only send data to the configured endpoint.
-      const { pathname, search } = new URL(String(options.url));
       throwIfAborted(signal);
       return await request({
         responseType: 'json',
         ...options,
-        url: new URL(`${pathname}${search}`, endpoint),
+        url: this.#atEndpoint(String(options.url)),
         headers,
         redirect: 'manual',
-        ...(upload ? { agent: upload.agent } : { agent, signal }),
+        agent,
+        signal,
       });
     };
 
@@ -99,9 +89,9 @@ export class GcsBucket {
       apiEndpoint: endpoint,
       useAuthWithCustomEndpoint: true,
       authClient,
-      // Let the SDK retry uploads only. With retries, other requests would take a minute to report a refused
-      // connection.
-      retryOptions: { autoRetry: upload !== undefined, maxRetries: 3 },
+      // The SDK only retries the start of an upload. With retries, other requests would take a minute to
+      // report a refused connection.
+      retryOptions: { autoRetry: retries, maxRetries: 3 },
     });
     return storage.bucket(this.#settings.bucket);
   }
@@ -115,6 +105,19 @@ export class GcsBucket {
       params: { ...params, ...this.payerParams },
     });
     return response.data;
+  }
+
+  /** Sends a request to the session of an upload. This resolves with any response, whatever its status. */
+  async sendToSession(session: string, { headers, body }: SessionRequest, signal: AbortSignal) {
+    const { agent, getAuthHeaders } = this.#connection;
+    const url = this.#atEndpoint(session);
+    for (const [name, value] of Object.entries(this.payerParams)) url.searchParams.set(name, value);
+    const allHeaders = { ...Object.fromEntries(await getAuthHeaders()), ...headers };
+    throwIfAborted(signal);
+    const outgoing = openRequest({ method: 'PUT', url, headers: allHeaders, body }, agent);
+    const response = await exchange(outgoing, body, signal);
+    const { text } = await readText(response, MAX_RESPONSE_BYTES);
+    return { status: response.status, headers: response.headers, text };
   }
 
   /**
@@ -173,6 +176,12 @@ export class GcsBucket {
 
   close(): void {
     this.#connection.agent.destroy();
+  }
+
+  /** The URL of an upload session can name another host, but we only send data to the configured endpoint. */
+  #atEndpoint(url: string): URL {
+    const { pathname, search } = new URL(url);
+    return Object.assign(new URL(this.#connection.endpoint), { pathname, search });
   }
 
   #pathOf(key: string | undefined): string {

@@ -46,7 +46,6 @@ export const GCS_ERRORS: ErrorRules = {
       code: 'storage_misconfigured',
       advice: 'remove "options.acl"',
     },
-    // `Upload failed` means that Google has only stored part of an upload's last request.
-    { name: /^(Upload failed|rateLimitExceeded)$/, code: 'storage_unavailable' },
+    { name: /^rateLimitExceeded$/, code: 'storage_unavailable' },
   ],
 };

@@ -1,5 +1,4 @@
 import * as v from 'valibot';
-import { fieldOf } from '../../../base/fields.ts';
 import { Count, DateString, JsonObject, type Parsed, parseJson, tryParse } from '../../../base/schema.ts';
 import type { ObjectHistory } from '../../contract.ts';
 import { GenerationSchema } from './protection.ts';
@@ -8,8 +7,8 @@ import { GenerationSchema } from './protection.ts';
  * Whether Google has rejected an upload because of its MD5. An invalid option has the same status and reason,
  * so only the message tells them apart.
  */
-export function isWrongHash(error: unknown): boolean {
-  return fieldOf(error, 'code') === 400 && /\b(hash|md5)\b/i.test(String(fieldOf(error, 'message')));
+export function isWrongHash(status: number, text: string): boolean {
+  return status === 400 && /\b(hash|md5)\b/i.test(text);
 }
 
 const ErrorBodySchema = v.object({
@@ -33,6 +32,8 @@ export const GcsObjectSchema = v.object({
   md5Hash: v.optional(v.string()),
   generation: GenerationSchema,
 });
+
+export const UploadedObjectSchema = v.object({ generation: GenerationSchema });
 
 const ListedObjectSchema = v.object({
   name: v.string(),

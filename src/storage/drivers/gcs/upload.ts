@@ -1,18 +1,30 @@
-// Uploads an object to Google Cloud Storage, in several requests. The object only becomes visible with the
-// last request.
+// Uploads an object to Google Cloud Storage as a *resumable upload*. The SDK opens a session, to which the
+// parts are sent one after the other. Google responds to each with the number of bytes that it has so far.
+// The object only becomes visible with the last part, which names the total size.
+//
+// The SDK could also send the parts, but it would keep each of them in memory.
 
-import { pipeline } from 'node:stream/promises';
-import { anySignal } from '../../../base/async/timeout.ts';
-import { SnapshotError } from '../../../errors.ts';
-import { copyChunks } from '../../../snapshot/spool.ts';
+import { retryDelayMs } from '../../../base/async/retry.ts';
+import { unlessAborted } from '../../../base/async/timeout.ts';
+import { parse, parseJson } from '../../../base/schema.ts';
+import { pause } from '../../../base/time/clock.ts';
+import { hasCode, SnapshotError, throwIfAborted } from '../../../errors.ts';
 import type { PutOptions } from '../../contract.ts';
+import { invalidResponseError, toStorageError } from '../../errors.ts';
+import { type Part, sendParts } from '../../parts.ts';
 import { hasLockEnded } from '../../protection.ts';
-import type { GcsBucket } from './bucket.ts';
+import type { GcsBucket, SessionRequest } from './bucket.ts';
+import { GCS_ERRORS } from './errors.ts';
 import { gcsProbeOptions } from './protection.ts';
-import { isWrongHash } from './responses.ts';
+import { isWrongHash, UploadedObjectSchema } from './responses.ts';
 import type { GcsSettings } from './settings.ts';
 
-const CHUNK_BYTES = 8 * 1024 * 1024;
+/** The connection is idle for one round trip after each part, so parts are large if they cost no memory. */
+const SPOOLED_PART_BYTES = 32 * 1024 * 1024;
+const BUFFERED_PART_BYTES = 8 * 1024 * 1024;
+/** A part is resumed this often, so that a short outage does not restart the whole upload. */
+const MAX_RESUMES = 3;
+const INCOMPLETE_STATUS = 308;
 
 type GcsOptions = NonNullable<GcsSettings['options']>;
 
@@ -23,44 +35,116 @@ interface GcsUpload extends PutOptions {
   now(): Date;
 }
 
+/** What Google has received so far. `generation` identifies the new object. */
+type Progress =
+  | { readonly isComplete: false; readonly bytes: number }
+  | { readonly isComplete: true; readonly generation: string | undefined };
+
+type AskSession = (request: SessionRequest) => Promise<Progress>;
+
 export async function uploadToGcs(bucket: GcsBucket, upload: GcsUpload, signal: AbortSignal) {
-  const { key, source, checksum, replaces } = upload;
-
-  // After an error, the SDK leaves its request open. Aborting that request with a signal would cause an
-  // uncaught exception. So each upload gets its own HTTP agent, and destroying the agent at the end closes
-  // the request.
-  const agent = await bucket.createUploadAgent();
-  const uploadEnded = new AbortController();
-  let isLastRequest = false;
-  const adjustHeaders = (headers: Headers) => {
-    // Only the last request names the total size. It gets the MD5 of the whole object, so that Google rejects
-    // damaged data before it becomes visible.
-    isLastRequest = /\/\d+$/.test(headers.get('content-range') ?? '');
-    if (isLastRequest) headers.set('x-goog-hash', `md5=${checksum.value()}`);
+  const { source, file, checksum } = upload;
+  const session = await openSession(bucket, upload, signal);
+  let tag: string | undefined;
+  const send = async (part: Part, partSignal: AbortSignal) => {
+    // The last part gets the MD5 of the whole object, so that Google rejects damaged data before it becomes
+    // visible.
+    const hashHeader = part.isLast && { 'x-goog-hash': `md5=${checksum.value()}` };
+    const ask: AskSession = ({ headers, body }) =>
+      askSession(bucket, session, { headers: { ...headers, ...hashHeader }, body }, partSignal);
+    const progress = await sendPart(part, ask, partSignal);
+    if (progress.isComplete) tag = progress.generation;
   };
-  const client = bucket.sdkClient(anySignal([signal, uploadEnded.signal]), { agent, adjustHeaders });
+  const partBytes = file ? SPOOLED_PART_BYTES : BUFFERED_PART_BYTES;
+  await sendParts({ source, file, sizeOf: () => partBytes, isSequential: true }, send, signal);
+  return { tag };
+}
 
+/** Starts an upload, and returns the URL of its session. */
+async function openSession(bucket: GcsBucket, upload: GcsUpload, signal: AbortSignal): Promise<string> {
   const { kmsKeyName, metadata } = propertiesOf(upload);
-  const file = client.file(key, kmsKeyName ? { kmsKeyName } : {});
-  const writeStream = file.createWriteStream({
-    chunkSize: CHUNK_BYTES,
-    validation: false,
+  const file = bucket.sdkClient(signal, { retries: true }).file(upload.key, kmsKeyName ? { kmsKeyName } : {});
+  const opening = file.createResumableUpload({
     metadata: { ...metadata },
     // Generation 0 means that the object must not exist.
-    ...(!replaces && { preconditionOpts: { ifGenerationMatch: 0 } }),
+    ...(!upload.replaces && { preconditionOpts: { ifGenerationMatch: 0 } }),
     ...bucket.payerParams,
   });
+  const [url] = await unlessAborted(opening, signal);
+  if (!URL.canParse(url)) throw invalidResponseError('the response has no URL for the upload');
+  return url;
+}
 
-  try {
-    await pipeline(copyChunks(source), writeStream, { signal });
-    return { tag: file.metadata.generation?.toString() };
-  } catch (error) {
-    if (!isLastRequest || !isWrongHash(error)) throw error;
-    throw new SnapshotError('storage_mismatch', 'Google received different data than was sent');
-  } finally {
-    uploadEnded.abort();
-    agent.destroy();
+/** Sends a part. After an interruption, this asks Google how much has arrived, and sends the rest. */
+async function sendPart(part: Part, ask: AskSession, signal: AbortSignal): Promise<Progress> {
+  const end = part.offset + part.length;
+  for (let resumes = 0; ; resumes++) {
+    try {
+      let progress: Progress = { isComplete: false, bytes: part.offset };
+      if (resumes > 0) progress = await ask({ headers: { 'content-range': 'bytes */*' }, body: '' });
+      if (!progress.isComplete && progress.bytes >= part.offset && (progress.bytes < end || part.isLast))
+        progress = await ask(requestFor(part, progress.bytes));
+
+      if (progress.isComplete && !part.isLast) throw invalidResponseError('the upload has ended too early');
+      if (progress.isComplete || (progress.bytes === end && !part.isLast)) return progress;
+      // Google can store less than it has received. But earlier parts cannot be sent again in this upload.
+      const canResume = progress.bytes >= part.offset && progress.bytes <= end && resumes < MAX_RESUMES;
+      if (!canResume) throw new SnapshotError('storage_unavailable', 'Google has lost a part of the upload');
+    } catch (error) {
+      if (resumes === MAX_RESUMES || !isInterruption(error)) throw error;
+      await pause(retryDelayMs(resumes + 1), signal);
+      throwIfAborted(signal);
+    }
   }
+}
+
+/** Returns the request that sends a part from this position in the object on. */
+function requestFor(part: Part, start: number): SessionRequest {
+  const end = part.offset + part.length;
+  const range = start < end ? `${start}-${end - 1}` : '*';
+  async function* readRest() {
+    let position = part.offset;
+    for await (const chunk of part.read()) {
+      if (position + chunk.length > start) yield chunk.subarray(Math.max(0, start - position));
+      position += chunk.length;
+    }
+  }
+  const headers = {
+    'content-range': `bytes ${range}/${part.isLast ? end : '*'}`,
+    'content-length': String(Math.max(0, end - start)),
+  };
+  return { headers, body: readRest() };
+}
+
+async function askSession(
+  bucket: GcsBucket,
+  session: string,
+  request: SessionRequest,
+  signal: AbortSignal,
+): Promise<Progress> {
+  const { status, headers, text } = await bucket.sendToSession(session, request, signal);
+  if (status === INCOMPLETE_STATUS) {
+    const lastByte = /^bytes=0-(\d+)$/.exec(headers.range ?? '')?.[1];
+    return { isComplete: false, bytes: lastByte === undefined ? 0 : Number(lastByte) + 1 };
+  }
+  const data = parseJson(text);
+  if (status === 200 || status === 201)
+    return {
+      isComplete: true,
+      generation: parse(UploadedObjectSchema, data, invalidResponseError).generation,
+    };
+  if (isWrongHash(status, text))
+    throw new SnapshotError('storage_mismatch', 'Google received different data than was sent');
+  throw Object.assign(new Error(text || `status ${status}`), { response: { status, headers, data } });
+}
+
+/**
+ * Whether a connection has failed, or Google has reported a temporary error. Our own errors do not count,
+ * because after a timeout, each further attempt would wait for the whole timeout again.
+ */
+function isInterruption(error: unknown): boolean {
+  if (error instanceof SnapshotError) return false;
+  return hasCode(toStorageError(error, GCS_ERRORS), 'storage_unavailable');
 }
 
 /**

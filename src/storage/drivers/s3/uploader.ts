@@ -9,7 +9,6 @@
 // A wrong secret key fails in step 2 as well, so it never turns on a workaround. The errors for damaged data
 // and for an existing object are recognized, and never start an experiment.
 
-import { hash } from 'node:crypto';
 import type { CompletedPart, S3Client, UploadPartCommand } from '@aws-sdk/client-s3';
 import { inParallel } from '../../../base/async/parallel.ts';
 import { NEVER_ABORTED, timedOut, withTimeout } from '../../../base/async/timeout.ts';
@@ -22,8 +21,10 @@ import {
   createMd5,
   createSha256,
   equalPartsFor,
+  hashPart,
   measureParts,
   type Part,
+  PartBody,
   PartChecksums,
   type PartRange,
   sendParts,
@@ -214,7 +215,7 @@ export class Uploader {
 
   async #uploadParts(
     upload: OpenUpload,
-    { source, checksum, expectedSize }: UploadRequest,
+    { source, file, checksum, expectedSize }: UploadRequest,
     method: ChecksumMethod,
     signal: AbortSignal,
   ): Promise<CompletedPart[]> {
@@ -224,13 +225,14 @@ export class Uploader {
     const completed: CompletedPart[] = [];
     let size = 0;
     const sendPart = async (part: Part, abortSignal: AbortSignal) => {
-      size += part.bytes.length;
+      size += part.length;
       // Parts beyond the maximum number of parts are not sent. Only their size is counted, so that the next
       // attempt knows the object's size, and can choose larger parts.
       if (part.number > maxCount) return;
-      completed[part.number - 1] = await this.#uploadPart(upload, part, method, abortSignal);
+      const sum = partSums.of(part.number);
+      completed[part.number - 1] = await this.#uploadPart(upload, { ...part, sum }, method, abortSignal);
     };
-    await sendParts(source, partSums, sendPart, signal);
+    await sendParts({ source, file, sizeOf: () => partBytes }, sendPart, signal);
     if (size > partBytes * maxCount) throw tooManyPartsError(size);
     return completed;
   }
@@ -241,29 +243,24 @@ export class Uploader {
    */
   async #uploadPart(
     upload: OpenUpload,
-    part: Part,
+    part: Part & { readonly sum: Buffer },
     method: ChecksumMethod,
     abortSignal: AbortSignal,
   ): Promise<CompletedPart> {
     const { sdk, isConnectionSecure } = this.#bucket;
-    const { bytes: Body, number: PartNumber, sum } = part;
+    const { number: PartNumber, length: ContentLength, sum } = part;
     const checksumParameter = { [method.partField]: sum.toString('base64') };
+    const payloadHash = await payloadHashOf(part, method, isConnectionSecure);
     const send = (extraParameters: { readonly ContentMD5?: string }) =>
       this.#sendWithRetry((client) => {
         const command = new sdk.UploadPartCommand({
           ...upload,
           PartNumber,
-          Body,
+          ContentLength,
           ...checksumParameter,
           ...extraParameters,
         });
-        if (method === CHECKSUM_METHODS.SHA256) {
-          setPayloadHash(command, sum.toString('hex'));
-        } else if (isConnectionSecure) {
-          // TLS already protects the data. So leave the data out of the request's signature, because signed
-          // data takes the server twice as long.
-          setPayloadHash(command, 'UNSIGNED-PAYLOAD');
-        }
+        setPayload(command, part, payloadHash);
         return client.send(command, { abortSignal });
       });
     const toCompletedPart = (ETag: string | undefined) => ({
@@ -276,16 +273,17 @@ export class Uploader {
     // stored. But Ceph 16 ignores the CRC32. So the response must either confirm the CRC32, or have the
     // part's MD5 as its ETag.
     const reliesOnCrc32 = method === CHECKSUM_METHODS.CRC32 && isConnectionSecure;
+    const computeMd5 = () => hashPart(part, createMd5());
     if (!reliesOnCrc32 || !this.#ignoresCrc32) {
       const { ETag = '', ChecksumCRC32 } = await send({});
       const isChecked = !reliesOnCrc32 || ChecksumCRC32 !== undefined;
-      if (isChecked || unquote(ETag) === hash('md5', Body)) return toCompletedPart(ETag);
+      if (isChecked || unquote(ETag) === (await computeMd5()).toString('hex')) return toCompletedPart(ETag);
     }
 
     // The service does not confirm CRC32s, so send the part with an MD5 for the service to verify. We cannot
     // rely on comparing the ETag with the MD5, because the ETag is not an MD5 if the service encrypts the
     // object.
-    const { ETag } = await send({ ContentMD5: hash('md5', Body, 'base64') });
+    const { ETag } = await send({ ContentMD5: (await computeMd5()).toString('base64') });
     if (!this.#ignoresCrc32)
       this.#deps.onAdapted?.('the service does not confirm CRC32 checksums, adding MD5');
     this.#ignoresCrc32 = true;
@@ -297,9 +295,12 @@ export class Uploader {
    */
   async #copy(request: UploadRequest, original: ObjectKey, signal: AbortSignal): Promise<string | undefined> {
     const method = this.#checksumMethod;
+    const { source, file, expectedSize } = request;
+    const { partBytes } = equalPartsFor(expectedSize);
     const partSums = request.checksum as PartChecksums;
-    partSums.configure(method, equalPartsFor(request.expectedSize).partBytes);
-    const parts = await measureParts(request.source, partSums, signal);
+    partSums.configure(method, partBytes);
+    const ranges = await measureParts({ source, file, sizeOf: () => partBytes }, signal);
+    const parts = ranges.map((range) => ({ ...range, sum: partSums.of(range.number) }));
     const copyWith = (copyMethod: ChecksumMethod) => {
       const addParts = (upload: OpenUpload) =>
         this.#copyParts(upload, { original, parts, method: copyMethod }, signal);
@@ -330,7 +331,7 @@ export class Uploader {
       offset,
       length,
       sum,
-    }: PartRange): Promise<CompletedPart> => {
+    }: CopiedPart): Promise<CompletedPart> => {
       // A single part gets no range, because AWS rejects a range if the original is smaller than 5 MB.
       const range = parts.length > 1 && { CopySourceRange: `bytes=${offset}-${offset + length - 1}` };
       const input = { ...upload, ...source, PartNumber, ...range };
@@ -474,9 +475,11 @@ export class Uploader {
 
 type CompleteUpload = (condition: '*' | undefined) => Promise<string | undefined>;
 
+type CopiedPart = PartRange & { readonly sum: Buffer };
+
 interface CopyPlan {
   readonly original: ObjectKey;
-  readonly parts: readonly PartRange[];
+  readonly parts: readonly CopiedPart[];
   readonly method: ChecksumMethod;
 }
 
@@ -499,11 +502,24 @@ function tooManyPartsError(size: number): SnapshotError {
   });
 }
 
+/** Returns the hash of a part's data that the signature of its request covers. */
+async function payloadHashOf(
+  part: Part & { readonly sum: Buffer },
+  method: ChecksumMethod,
+  isConnectionSecure: boolean,
+): Promise<string> {
+  if (method === CHECKSUM_METHODS.SHA256) return part.sum.toString('hex');
+  // TLS already protects the data. So leave the data out of the request's signature, because signed data
+  // takes the server twice as long.
+  if (isConnectionSecure) return 'UNSIGNED-PAYLOAD';
+  return (await hashPart(part, createSha256())).toString('hex');
+}
+
 /**
- * Sets the hash of the data that the request's signature covers. Otherwise the SDK would read the part again
- * to compute it.
+ * Makes a command send this part. The SDK does not retry a command whose body is a stream. So the command has
+ * no body, and each attempt gets a new stream in the last step before it is sent.
  */
-function setPayloadHash(command: UploadPartCommand, payloadHash: string): void {
+function setPayload(command: UploadPartCommand, part: Part, payloadHash: string): void {
   command.middlewareStack.add(
     (next) => (args) => {
       const { headers } = args.request as { readonly headers: Record<string, string> };
@@ -511,5 +527,9 @@ function setPayloadHash(command: UploadPartCommand, payloadHash: string): void {
       return next(args);
     },
     { step: 'build' },
+  );
+  command.middlewareStack.add(
+    (next) => (args) => next({ ...args, request: { ...(args.request as object), body: new PartBody(part) } }),
+    { step: 'deserialize', priority: 'low' },
   );
 }

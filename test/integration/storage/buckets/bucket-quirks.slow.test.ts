@@ -141,7 +141,7 @@ describe('Google Cloud Storage', () => {
     expect(google.steps().filter((step) => step === 'open')).toHaveLength(1);
   });
 
-  it('restarts an upload if only part of its last chunk was stored', async () => {
+  it('resumes an upload if only part of its last chunk was stored', async () => {
     google.inject('end', { kind: 'keep', bytes: 300_000 });
     await put(openGcs(), CONTENT, { retries: RETRY });
     expect(google.objects.get(KEY)?.equals(CONTENT)).toBe(true);

@@ -30,6 +30,7 @@ describe('a destination on the same disk as the spool', () => {
         return isOnSameDisk;
       },
       open: () => expect.fail('only restic reads it'),
+      range: () => expect.fail('only buckets read it'),
       complete: () => complete.promise,
     };
     return { path, file, complete };

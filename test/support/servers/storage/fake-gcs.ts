@@ -19,7 +19,7 @@ export interface FakeGcs {
 /** Returns the fake-gcs-server that all tests of the run share. Create a bucket for each test there. */
 export async function sharedFakeGcs(): Promise<FakeGcs> {
   const endpoint = await sharedEndpoint('fake-gcs');
-  return { endpoint, createBucket: (name, options = {}) => createBucket(endpoint, name, options) };
+  return { endpoint, createBucket: (name, options = {}) => createGcsBucket(endpoint, name, options) };
 }
 
 export async function startFakeGcs(): Promise<StartedServer> {
@@ -51,7 +51,7 @@ export async function startFakeGcs(): Promise<StartedServer> {
   return { endpoint, stop };
 }
 
-async function createBucket(
+export async function createGcsBucket(
   endpoint: string,
   name: string,
   { hasVersions = false }: BucketOptions,

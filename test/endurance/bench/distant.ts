@@ -27,7 +27,7 @@ import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { appRole } from '../../support/servers/vault/vault-data.ts';
 import type { DestinationOptions } from '../../support/storage/open-storage.ts';
 
-const [sizes = '200,1000', rounds = '3', onlyService] = process.argv.slice(2);
+const [sizes = '200', rounds = '3', onlyService] = process.argv.slice(2);
 const ROUND_TRIP_MS = 50;
 /** Round trips are counted on a link that is so slow that nothing else matters. */
 const COUNTING_ROUND_TRIP_MS = 500;

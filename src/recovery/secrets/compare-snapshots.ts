@@ -1,6 +1,8 @@
 // Compares the contents of two snapshots, for the `diff` command. It shows names and numbers, never values.
 // To detect a change, it compares *fingerprints*, which are short hashes of the items.
 
+import { getHeapStatistics } from 'node:v8';
+import { SnapshotError } from '../../errors.ts';
 import { type OnRecord, readValue } from '../../snapshot/archive/archive-contents.ts';
 import { damagedArchiveError } from '../../snapshot/archive/damaged-archive-error.ts';
 import type { SealedArchive } from '../../snapshot/barrier/barrier.ts';
@@ -33,10 +35,15 @@ const POLICY_KEY = /^(?:namespaces\/([^/]+)\/)?sys\/policy\/(.+)$/s;
 const ROLE_KEY = /^(?:namespaces\/[^/]+\/)?((?:auth|logical)\/([^/]+)\/)((?:role|user|group)s?\/.+)$/s;
 
 /**
- * Limits the memory for names. This is enough for a million names. The limit is needed because a forged
- * archive of only two megabytes can contain many more.
+ * Limits the memory for the names of policies and roles. This is enough for a million of them. The limit is needed
+ * because these names are not encrypted, and a forged archive of only two megabytes can contain many more.
  */
-const MAX_NAME_BYTES = 256 * 1024 * 1024;
+const MAX_PLAIN_NAME_BYTES = 256 * 1024 * 1024;
+/**
+ * The decrypted names of one snapshot can use this part of the heap. Two snapshots are in memory, and so are their
+ * differences. The size of the heap depends on the memory of the host or the container.
+ */
+const HEAP_SHARE_FOR_SECRETS = 1 / 3;
 /** The memory that an entry of a map needs in addition to its name. */
 const ENTRY_OVERHEAD_BYTES = 150;
 
@@ -89,25 +96,43 @@ function createNameReader({ unseal, host }: Recovery, snapshotName: string) {
   // `roles` and `policies` have the fingerprints of encrypted records, by storage key.
   const roles = new Map<string, string>();
   const policies = new Map<string, string>();
-  let usedBytes = 0;
-  const add = (fingerprints: Map<string, string>, name: string, fingerprint: string) => {
-    usedBytes += name.length + ENTRY_OVERHEAD_BYTES;
-    if (usedBytes > MAX_NAME_BYTES) throw damagedArchiveError('has too many names to compare');
-    fingerprints.set(name, fingerprint);
-  };
+  const addPlain = limitNames(MAX_PLAIN_NAME_BYTES, () =>
+    damagedArchiveError('has too many names to compare'),
+  );
+  const addDecrypted = limitNames(
+    HEAP_SHARE_FOR_SECRETS * getHeapStatistics().heap_size_limit,
+    lackOfMemoryError,
+  );
 
   const secrets = new SecretReader({
     unseal,
     paths: [''],
-    onName: (path, fingerprint) => add(items, path, fingerprint),
+    onName: (path, fingerprint) => addDecrypted(items, path, fingerprint),
   });
   const onRecord: OnRecord = (key, record, archive) => {
     if (hasKeys) secrets.onRecord(key, record, archive);
-    if (POLICY_KEY.test(key)) add(policies, key, fingerprintOf(readValue(record)));
-    else if (ROLE_KEY.test(key)) add(roles, key, fingerprintOf(readValue(record)));
+    if (POLICY_KEY.test(key)) addPlain(policies, key, fingerprintOf(readValue(record)));
+    else if (ROLE_KEY.test(key)) addPlain(roles, key, fingerprintOf(readValue(record)));
   };
   const finish = (archive: SealedArchive) => hasKeys && secrets.finish(archive);
   return { items, roles, policies, secrets, onRecord, finish };
+}
+
+/** Returns a function that adds a name to a map, and throws once all its names need more than `maxBytes`. */
+function limitNames(maxBytes: number, makeError: () => SnapshotError) {
+  let usedBytes = 0;
+  return (fingerprints: Map<string, string>, name: string, fingerprint: string) => {
+    // If the reader needs a second pass, it reports the same names again.
+    if (!fingerprints.has(name)) usedBytes += name.length + ENTRY_OVERHEAD_BYTES;
+    if (usedBytes > maxBytes) throw makeError();
+    fingerprints.set(name, fingerprint);
+  };
+}
+
+function lackOfMemoryError(): SnapshotError {
+  return new SnapshotError('failed', 'not enough memory to compare this many secrets', {
+    advice: 'run this on a host or in a container with more memory',
+  });
 }
 
 export function compareItems(before: SnapshotContents, after: SnapshotContents): readonly Change[] {

@@ -2,6 +2,9 @@
 // reader must quickly return either a clear error, or values that the real server has written for exactly
 // this path.
 
+import { spawnSync } from 'node:child_process';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import fc from 'fast-check';
 import { afterAll, beforeAll, expect, it } from 'vitest';
@@ -11,6 +14,9 @@ import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
 import { type OnRecord, readValue } from '../../../src/snapshot/archive/archive-contents.ts';
 import { SecretReader } from '../../../src/snapshot/barrier/secret-reader.ts';
 import { buildArchive, type StateEntry } from '../../support/fixtures/archive.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { ForgedArchive } from '../../support/recovery/forged-archive.ts';
+import { ROOT } from '../../support/repository/root.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 import { applyEdits, edits } from './edits.ts';
@@ -132,4 +138,34 @@ it('rejects oversized mount tables, because they stay in memory until it has the
   await expect(read(entries)).rejects.toMatchObject({
     message: 'archive: its mount tables are too large',
   });
+});
+
+// These few long names need as much memory as 1.5 million ordinary ones.
+it('compares as many authentic secrets as fit into memory, and says so if they do not', async () => {
+  const directory = await scratchDirectory();
+  const [file, keys] = [join(directory, 'large.snap'), join(directory, 'keys')];
+  await writeFile(keys, node.keys.join('\n'), { mode: 0o600 });
+  await writeFile(file, await node.snapshot());
+  const archive = await ForgedArchive.from(file, node);
+  const existingKey = archive.findKey('/team/c');
+  for (let number = 0; number < 8500; number += 1)
+    archive.set(`${existingKey}${number}`.padEnd(32_000, 'x'), '{}');
+  await writeFile(file, archive.build());
+
+  const diffWith = (heapMegabytes: number) => {
+    const command = [
+      `--max-old-space-size=${heapMegabytes}`,
+      '--max-semi-space-size=1',
+      join(ROOT, 'src/main.ts'),
+    ];
+    const options = { encoding: 'utf8', env: { HOME: directory } } as const;
+    const { stdout, stderr } = spawnSync(
+      process.execPath,
+      [...command, 'diff', file, file, '--keys', keys],
+      options,
+    );
+    return stdout + stderr;
+  };
+  expect(diffWith(1000)).toContain('nothing has changed');
+  expect(diffWith(200)).toContain('not enough memory to compare this many secrets');
 });

@@ -1,7 +1,14 @@
 // This folder tests recoveries against an attacker who holds the unseal keys. This file forges archives that
 // pass every check. forged-names.ts uses it to put dangerous names into a snapshot.
 
-import { createCipheriv, createDecipheriv, hash, randomBytes } from 'node:crypto';
+import {
+  createCipheriv,
+  createDecipheriv,
+  createSecretKey,
+  hash,
+  type KeyObject,
+  randomBytes,
+} from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { Readable } from 'node:stream';
 import { Secret } from '../../../src/base/secret.ts';
@@ -16,7 +23,7 @@ import {
 } from '../../../src/snapshot/archive/archive-contents.ts';
 import { readField } from '../../../src/snapshot/archive/protobuf.ts';
 import { combineKeys } from '../../../src/snapshot/barrier/barrier.ts';
-import { archiveMembers, buildArchive } from '../fixtures/archive.ts';
+import { archiveMembers, buildArchive, stateRecords } from '../fixtures/archive.ts';
 import type { VaultNode } from '../servers/vault/vault-node.ts';
 
 /** The records of a real snapshot, which a test can change. */
@@ -25,6 +32,7 @@ export class ForgedArchive {
   readonly #records: Map<string, Buffer>;
   readonly #rootKeys: Buffer;
   readonly #term: { readonly Term: number; readonly Value: string };
+  readonly #termKey: KeyObject;
   #unsealKey: Buffer;
 
   static async from(file: string, node: VaultNode): Promise<ForgedArchive> {
@@ -43,15 +51,16 @@ export class ForgedArchive {
     this.#term = JSON.parse(
       String(decrypt(rootKey, records.get(KEYRING_KEY)!.subarray(5), KEYRING_KEY)),
     ).Keys.at(-1);
+    this.#termKey = createSecretKey(this.#term.Value, 'base64');
   }
 
   /** Returns the decrypted record. */
   get(key: string): Buffer {
-    return decrypt(Buffer.from(this.#term.Value, 'base64'), this.#records.get(key)!.subarray(5), key);
+    return decrypt(this.#termKey, this.#records.get(key)!.subarray(5), key);
   }
 
   set(key: string, text: Buffer | string): void {
-    const encrypted = encrypt(Buffer.from(this.#term.Value, 'base64'), text, key);
+    const encrypted = encrypt(this.#termKey, text, key);
     this.#records.set(key, Buffer.concat([Buffer.of(0, 0, 0, this.#term.Term, 2), encrypted]));
   }
 
@@ -98,11 +107,18 @@ export class ForgedArchive {
     this.#records.set(SEAL_CONFIG_KEY, randomBytes(100));
   }
 
+  /** Returns the key of the first record that ends with `suffix`. */
+  findKey(suffix: string): string {
+    return [...this.#records.keys()].find((key) => key.endsWith(suffix))!;
+  }
+
   build(): Buffer {
-    const entries = [...this.#records].map(([key, value]) => ({ key, value }));
-    entries.sort((a, b) => Buffer.compare(Buffer.from(a.key), Buffer.from(b.key)));
+    const entries = [...this.#records].map(([key, value]) => ({ key, value, keyBytes: Buffer.from(key) }));
+    entries.sort((a, b) => Buffer.compare(a.keyBytes, b.keyBytes));
     const options = {
-      entries,
+      state: stateRecords(entries),
+      // Compression is off, because encrypted records cannot be compressed.
+      level: 0,
       servers: [{ id: this.#node.settings.nodeId, suffrage: 0 }],
       index: 1,
       writtenAt: new Date(),
@@ -126,13 +142,13 @@ export function sealChecksums(sums: Buffer, { keys, threshold }: VaultNode): Buf
   return encodeProtobufField(1, encrypt(unsealKey!, sums));
 }
 
-function encrypt(key: Buffer, text: Buffer | string, name = ''): Buffer {
+function encrypt(key: Buffer | KeyObject, text: Buffer | string, name = ''): Buffer {
   const nonce = randomBytes(12);
   const cipher = createCipheriv('aes-256-gcm', key, nonce).setAAD(Buffer.from(name));
   return Buffer.concat([nonce, cipher.update(text), cipher.final(), cipher.getAuthTag()]);
 }
 
-function decrypt(key: Buffer, encrypted: Buffer, name = ''): Buffer {
+function decrypt(key: Buffer | KeyObject, encrypted: Buffer, name = ''): Buffer {
   const decipher = createDecipheriv('aes-256-gcm', key, encrypted.subarray(0, 12));
   decipher.setAAD(Buffer.from(name)).setAuthTag(encrypted.subarray(-16));
   return Buffer.concat([decipher.update(encrypted.subarray(12, -16)), decipher.final()]);

@@ -216,8 +216,13 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
 
   // Recovery.
   restore: {
-    tests: ['test/e2e/recovery/restore/*.slow.test.ts', 'test/system/recovery/stolen-credentials.test.ts'],
+    tests: [
+      'test/e2e/recovery/progress.slow.test.ts',
+      'test/e2e/recovery/restore/*.slow.test.ts',
+      'test/system/recovery/stolen-credentials.test.ts',
+    ],
     covers: [
+      'src/base/progress.ts',
       'src/cli/commands/restore.ts',
       'src/recovery/*.ts',
       'src/recovery/restore',

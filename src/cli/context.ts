@@ -1,8 +1,8 @@
 // The types that connect `run.ts` with the files in `commands/`, and the default paths of the configuration.
 
 import type { Host } from '../base/host.ts';
+import type { Progress } from '../base/progress.ts';
 import type { DaemonSignals } from '../daemon/daemon.ts';
-import type { Progress } from './progress.ts';
 import type { Result } from './result.ts';
 
 export const CONFIG_PATH = '/etc/vault.d/snapshot.json';

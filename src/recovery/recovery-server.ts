@@ -1,10 +1,12 @@
 // Talks to a Vault or OpenBao server during a recovery. Such a server can be empty, sealed, restarting or
 // busy applying a snapshot, so many methods treat "no response" as "not known yet" instead of as an error.
 
+import { countBytes } from '../base/async/chunks.ts';
 import { IdleTimeout } from '../base/async/timeout.ts';
 import type { Fields } from '../base/fields.ts';
+import type { OnProgress, Progress } from '../base/progress.ts';
 import { Secret } from '../base/secret.ts';
-import { pause, poll } from '../base/time/clock.ts';
+import { type Clock, pause, poll, systemClock } from '../base/time/clock.ts';
 import { MINUTE_MS } from '../base/units.ts';
 import {
   type ErrorCode,
@@ -57,12 +59,20 @@ interface UploadOutcome {
   readonly isSent: boolean;
 }
 
+interface ApplyWait {
+  readonly snapshot: Snapshot;
+  readonly progress: Progress;
+  readonly print?: ((line: string) => void) | undefined;
+}
+
 export class RecoveryServer {
   /** The underlying connection. Whoever has opened it must close it. */
   readonly server: Server;
   readonly signal: AbortSignal;
+  readonly #clock: Clock;
 
-  constructor(server: Server, signal: AbortSignal) {
+  constructor(server: Server, signal: AbortSignal, clock = systemClock) {
+    this.#clock = clock;
     this.server = server;
     this.signal = signal;
   }
@@ -121,13 +131,18 @@ export class RecoveryServer {
     timeoutMs: number,
     timeoutError: () => SnapshotError,
   ): Promise<Result> {
-    const result = await poll(check, { everyMs: POLL_INTERVAL_MS, timeoutMs: timeoutMs }, this.signal);
+    const result = await poll(
+      check,
+      { clock: this.#clock, everyMs: POLL_INTERVAL_MS, timeoutMs },
+      this.signal,
+    );
     if (result === undefined) throw timeoutError();
     return result;
   }
 
   /**
-   * Waits until `check` returns something, and gives the server 15 minutes to apply a snapshot.
+   * Waits until `check` returns something, and gives the server 15 minutes to apply the snapshot, or more
+   * if it is large.
    *
    * Vault 1.21 deadlocks if a restore stops autopilot while autopilot updates its state. From outside, that
    * looks like a slow restore, so after a while, this prints how the operator can tell the difference.
@@ -135,12 +150,15 @@ export class RecoveryServer {
   async pollUntilApplied(
     check: () => Promise<string | undefined>,
     timeoutError: () => SnapshotError,
-    print?: (line: string) => void,
+    { snapshot, progress, print }: ApplyWait,
   ): Promise<void> {
     const hint = `still waiting for ${this.address}. ${STUCK_HINT}`;
     const hintTimer = setTimeout(() => print?.(hint), STUCK_HINT_DELAY_MS);
     try {
-      await this.pollUntil(check, APPLY_TIMEOUT_MS, timeoutError);
+      const timeoutMs = APPLY_TIMEOUT_MS + extraTimeMsFor(snapshot);
+      await progress.track('waiting for the server to apply the snapshot', () =>
+        this.pollUntil(check, timeoutMs, timeoutError),
+      );
     } finally {
       clearTimeout(hintTimer);
     }
@@ -233,18 +251,21 @@ export class RecoveryServer {
    * server also accepts a snapshot that was not sealed with its current keys.
    */
   async upload(
-    { summary, kit, read }: Snapshot,
+    { name, summary, kit, read }: Snapshot,
     token: Secret,
     accepts: 'only its own keys' | 'other keys',
+    progress: Progress,
   ): Promise<UploadOutcome> {
     let isSent = false;
     const stallError = () => this.makeError('vault_error', 'stopped reading');
     const timeout = new IdleTimeout(this.signal, UPLOAD_IDLE_TIMEOUT_MS, stallError);
     // With an emergency kit, the archive is rewritten while it is sent, so its length is not known in
     // advance.
-    const archive = kit ? replaceRecords(read(this.signal), summary.sealedRecords) : read(this.signal);
     const headers = kit ? {} : { 'Content-Length': String(summary.bytes) };
-    const streamArchive = async function* () {
+    const stored = read(this.signal);
+    const streamArchive = async function* (onProgress: OnProgress) {
+      const counted = countBytes(stored, (bytes) => onProgress(bytes, summary.bytes));
+      const archive = kit ? replaceRecords(counted, summary.sealedRecords) : counted;
       for await (const chunk of archive) {
         timeout.progress();
         yield chunk;
@@ -254,8 +275,10 @@ export class RecoveryServer {
 
     const path = `sys/storage/raft/snapshot${accepts === 'other keys' ? '-force' : ''}`;
     try {
-      const request = { method: 'POST', path, token, headers, stream: streamArchive() } as const;
-      const response = await timeout.step(() => this.server.transfer(request, timeout.signal));
+      const response = await progress.track(`sending ${name} to the server`, (onProgress) => {
+        const request = { method: 'POST', path, token, headers, stream: streamArchive(onProgress) } as const;
+        return timeout.step(() => this.server.transfer(request, timeout.signal));
+      });
       response.body.destroy();
       return { isSent };
     } catch (error) {
@@ -288,6 +311,14 @@ export class RecoveryServer {
     const token = Buffer.from(encodedToken, 'base64').map((byte, index) => byte ^ password[index]!);
     return new Secret(Buffer.from(token).toString('latin1'));
   }
+}
+
+/** Any working server loads data faster than this, even if it consists of millions of small records. */
+const MIN_LOAD_BYTES_PER_MS = 1_000;
+
+/** Returns the time to add to the timeout of a step in which a server loads the data of this snapshot. */
+export function extraTimeMsFor({ summary }: Snapshot): number {
+  return summary.meta.stateBytes / MIN_LOAD_BYTES_PER_MS;
 }
 
 async function ignoreUnavailable<Result>(response: Promise<Result>): Promise<Result | undefined> {

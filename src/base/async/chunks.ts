@@ -29,6 +29,17 @@ export class StreamHash {
   }
 }
 
+/** Yields the chunks of a stream. After each one, it reports how many bytes the reader has taken so far. */
+export async function* countBytes(stream: AsyncIterable<Uint8Array>, onBytes: (bytes: number) => void) {
+  let bytes = 0;
+  for await (const chunk of stream) {
+    // Count the chunk before yielding it, because its memory can be freed afterwards.
+    bytes += chunk.length;
+    yield chunk;
+    onBytes(bytes);
+  }
+}
+
 /**
  * Reads a stream into a buffer, and stops after the first chunk that exceeds `maxBytes`. So if the result is
  * longer than `maxBytes`, the stream is too long.

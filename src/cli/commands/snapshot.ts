@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 import { SnapshotError } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { CommandContext } from '../context.ts';
-import { askDaemon } from '../daemon-client/ask-daemon.ts';
+import { askDaemonForSnapshot } from '../daemon-client/ask-daemon.ts';
 import { findDifferingVariables } from '../daemon-client/compare-variables.ts';
 import { DAEMON_REQUESTS } from '../daemon-client/daemon-requests.ts';
 import { describeOutcome, snapshotOnce } from '../once.ts';
@@ -22,7 +22,7 @@ export async function run(context: CommandContext): Promise<Result> {
   // With the default file, send an empty `config`, which any daemon accepts.
   const config = path === findConfig({}) ? '' : resolve(path);
   const request = DAEMON_REQUESTS.snapshots({ cluster, keep_ms: String(keep), config });
-  const runs = await askDaemon(request, context);
+  const runs = await askDaemonForSnapshot(request, context);
   if (!runs) return await snapshotOnce(context);
   return mergeResults(
     runs.map(([key, answer, problems]) => withCluster(key, describeOutcome(answer, problems, context))),

@@ -34,6 +34,16 @@ export async function askDaemon<Response>(
   return await sendToFirstSocket(request, [...directories], kind, stop);
 }
 
+/** Works like `askDaemon`, but shows the operator how long the daemon has been working. */
+export async function askDaemonForSnapshot<Response>(
+  request: DaemonRequest<Response>,
+  context: CommandContext,
+): Promise<Response | undefined> {
+  return await context.progress.track('waiting for the daemon to take a snapshot', () =>
+    askDaemon(request, context),
+  );
+}
+
 /** Makes the daemon or the watcher reload its configuration. Throws if it keeps the old one. */
 export async function requestReload(context: CommandContext, kind: 'daemon' | 'watcher'): Promise<void> {
   const request = DAEMON_REQUESTS.reload();
@@ -131,7 +141,7 @@ export async function requestSnapshot(
     const status = await askDaemon(DAEMON_REQUESTS.status(), context);
     const clusterStatus = status?.clusters.find(({ vault }) => vault.id === clusterId);
     if (!clusterStatus) return undefined;
-    const result = await askDaemon(
+    const result = await askDaemonForSnapshot(
       DAEMON_REQUESTS.snapshot({ cluster: clusterStatus.cluster, ...query }),
       context,
     );

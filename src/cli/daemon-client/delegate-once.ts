@@ -14,7 +14,7 @@ import type { ClusterConfiguration } from '../../configuration/load.ts';
 import { formatMessage, ignoreCodes, partsOf } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { CommandContext } from '../context.ts';
-import { askDaemon } from './ask-daemon.ts';
+import { askDaemonForSnapshot } from './ask-daemon.ts';
 import { findDifferingVariables } from './compare-variables.ts';
 import { DAEMON_REQUESTS, type DelegatedRun } from './daemon-requests.ts';
 
@@ -38,7 +38,10 @@ export async function delegateOnce(
   // Keep waiting for the daemon after the first Ctrl-C or SIGTERM (`stop`), and only give up on the second
   // (`abort`). This matches a snapshot that this process takes itself, which can also finish after the first
   // signal.
-  const response = await ignoreCodes(askDaemon(request, { ...context, stop: context.abort }), 'no_daemon');
+  const response = await ignoreCodes(
+    askDaemonForSnapshot(request, { ...context, stop: context.abort }),
+    'no_daemon',
+  );
   if (response?.kind !== 'run') return undefined;
   const { answer } = response.run;
   if ('code' in answer && (answer.code === 'no_daemon' || answer.code === 'stopped')) return undefined;

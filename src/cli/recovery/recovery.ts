@@ -50,7 +50,7 @@ export async function withRecovery<Result>(
       host,
       signal: context.stop,
       print: (line) => host.err(`${toOneLine(line)}\n`),
-      onProgress: (bytes, total) => context.progress.update('all snapshots', bytes, total),
+      progress: context.progress,
       unseal,
       askForKeys: keySetsToType > 0 ? ask : undefined,
       confirm: host.isStdinTerminal && !flags.yes ? (question) => confirm(question, context) : undefined,

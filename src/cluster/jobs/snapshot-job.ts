@@ -1,9 +1,16 @@
+import { countBytes } from '../../base/async/chunks.ts';
 import { inParallel } from '../../base/async/parallel.ts';
+import { NO_PROGRESS, type OnProgress } from '../../base/progress.ts';
 import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
 import { type Fault, SnapshotError, toSnapshotError } from '../../errors.ts';
 import { type Manifest, makeManifest, toKeepField } from '../../snapshot/manifest.ts';
 import { nameSnapshot } from '../../snapshot/name.ts';
-import { type IncomingSnapshot, receive } from '../../snapshot/receive.ts';
+import {
+  type IncomingSnapshot,
+  type ManifestFile,
+  type ReceivedSnapshot,
+  receive,
+} from '../../snapshot/receive.ts';
 import { signManifest } from '../../snapshot/signature.ts';
 import { lazily } from '../../storage/storage.ts';
 import { announceSnapshot } from '../canary.ts';
@@ -120,15 +127,22 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
 
   const releaseSlot = await cluster.snapshotSlots.take(signal);
   setTimeout(releaseSlot, MAX_SLOT_HOLD_MS).unref();
-  const receiving = receive(describeIncoming(run, prepared), cluster.spools, signal);
-  receiving.then(({ verified }) => verified).then(releaseSlot, releaseSlot);
+  const { progress = NO_PROGRESS } = cluster;
+  const { onProgress, end: endStep } = progress.start(`taking a snapshot of ${cluster.address}`);
+  const receiving = receive({ ...describeIncoming(run, prepared), onProgress }, cluster.spools, signal);
+  receiving
+    .then(({ verified }) => verified)
+    .finally(endStep)
+    .then(releaseSlot, releaseSlot);
   const snapshot = await receiving;
   try {
     // As soon as the first destination has stored the snapshot, write its name to Vault for the standbys.
     // `lazily` makes sure that this happens only once.
     const announce = lazily(async () => announceSnapshot(cluster, (await snapshot.manifest()).manifest, run));
     const store = async (destination: Destination) => {
-      const copy = await deliver(run, destination, { ...snapshot, expectedSize });
+      const copy = await progress.track(`${destination.storage.name}: storing ${snapshot.name}`, (onUpload) =>
+        deliver(run, destination, { ...withProgress(snapshot, onUpload), expectedSize }),
+      );
       if (copy) await announce();
       return copy;
     };
@@ -144,6 +158,19 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
       cluster.log.warn(fields, 'cannot remove the temporary copy of the snapshot');
     });
   }
+}
+
+/** Reports how much of the snapshot an upload has read. The total is only known once the snapshot is verified. */
+function withProgress(snapshot: ReceivedSnapshot, onProgress: OnProgress): ReceivedSnapshot {
+  let total: number | undefined;
+  const setTotal = ({ manifest }: ManifestFile) => {
+    total = manifest.stored_bytes;
+  };
+  snapshot.manifest().then(setTotal, () => undefined);
+  return {
+    ...snapshot,
+    read: (signal) => countBytes(snapshot.read(signal), (bytes) => onProgress(bytes, total)),
+  };
 }
 
 function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnapshot {

@@ -3,6 +3,7 @@
 
 import type { Semaphore } from '../../base/async/parallel.ts';
 import { joinKey } from '../../base/object-key.ts';
+import { NO_PROGRESS } from '../../base/progress.ts';
 import type { ScheduleRule } from '../../base/time/schedule.ts';
 import { VERIFICATION_FAILED } from '../../catalog/snapshot-metadata.ts';
 import { advise, cli, hasCode, ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
@@ -182,8 +183,13 @@ async function readEach(
 }
 
 function createVerifier(cluster: Cluster, reads: Semaphore, signal: AbortSignal) {
+  const { progress = NO_PROGRESS } = cluster;
   return (destination: Destination, name: string) =>
-    reads.run(signal, () => verifyStored(cluster, destination, name, signal));
+    reads.run(signal, () =>
+      progress.track(`${destination.storage.name}: verifying ${name}`, (onProgress) =>
+        verifyStored(cluster, destination, name, signal, { onProgress }),
+      ),
+    );
 }
 
 const DAMAGE_ADVICE = advise`do not restore it. If ${cli('list')} shows an intact copy elsewhere,
@@ -195,7 +201,7 @@ const KEY_ADVICE =
 const STATIC_DAMAGE_ADVICE = advise`do not restore it. Run ${cli('snapshot')} on the leader to replace it,
   then ${cli('verify')}`;
 
-export interface VerifyOptions extends Pick<VerifySnapshotOptions, 'onBytes'> {
+export interface VerifyOptions extends Pick<VerifySnapshotOptions, 'onBytes' | 'onProgress'> {
   /** Whether to store the result in a marker file at the destination, where other hosts see it. */
   readonly isMarked?: boolean;
 }

@@ -10,13 +10,14 @@
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { NEVER_ABORTED } from '../../base/async/timeout.ts';
+import type { Progress } from '../../base/progress.ts';
 import type { Secret } from '../../base/secret.ts';
 import { poll, systemClock, trackDuration } from '../../base/time/clock.ts';
 import { ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
 import { hasCondition } from '../../vault/errors.ts';
-import { isOlderVersion, type RecoveryServer } from '../recovery-server.ts';
+import { extraTimeMsFor, isOlderVersion, type RecoveryServer } from '../recovery-server.ts';
 import type { Snapshot } from '../select/choose.ts';
 import { findLeadingNode } from './peers.ts';
 import {
@@ -41,6 +42,7 @@ interface BootstrapSettings {
   readonly checkSoftware?: SoftwareCheck;
   /** What to do if the server's KMS cannot decrypt the snapshot. */
   readonly kmsAdvice: string;
+  readonly progress: Progress;
   /** Shows a line to the operator. It is undefined for an isolated server, which nobody could restart. */
   readonly print?: ((line: string) => void) | undefined;
 }
@@ -83,24 +85,28 @@ export async function checkServer(
 export async function bootstrapServer(
   server: RecoveryServer,
   snapshot: Snapshot,
-  { keys, progressPath, peers = [], checkSoftware, kmsAdvice, print }: BootstrapSettings,
+  { keys, progressPath, peers = [], checkSoftware, kmsAdvice, progress, print }: BootstrapSettings,
 ): Promise<void> {
   const nodes = { server, peers };
   requireMatchingSeal(server, await awaitSealStatus(server), snapshot.seal?.type);
   server.throwIfRemoved(await server.status());
 
   const isFirstRun = !existsSync(progressPath);
-  const temporaryKeys = await initializeIfEmpty(server, snapshot, progressPath);
+  const temporaryKeys = await progress.track('initializing the server', () =>
+    initializeIfEmpty(server, snapshot, progressPath),
+  );
 
   if ((await awaitDataState(nodes, temporaryKeys, isFirstRun)) === 'empty') {
     const software = await server.describe();
     requireRecentVersion(server, snapshot, software);
     checkSoftware?.(software);
     await awaitJoiningPeers(nodes, snapshot, temporaryKeys.token);
-    await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys, { kmsAdvice, print });
+    await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys, { kmsAdvice, progress, print });
   }
 
-  await unsealRestoredServer(nodes, snapshot, keys, temporaryKeys);
+  await progress.track('waiting for the server to become active', () =>
+    unsealRestoredServer(nodes, snapshot, keys, temporaryKeys),
+  );
   await rm(progressPath, { force: true });
 }
 
@@ -329,14 +335,14 @@ async function uploadAndAwaitRestore(
   { server, peers }: Nodes,
   snapshot: Snapshot,
   temporaryKeys: TemporaryKeys,
-  { kmsAdvice, print }: Pick<BootstrapSettings, 'kmsAdvice' | 'print'>,
+  { kmsAdvice, progress, print }: Pick<BootstrapSettings, 'kmsAdvice' | 'progress' | 'print'>,
 ): Promise<void> {
   const leader = await findLeadingNode(server, peers);
   // The temporary Shamir keys never match a snapshot, so such a restore must be forced. With auto-unseal, it
   // is not forced, so that the server first tests whether its KMS can decrypt the snapshot. Otherwise, it
   // would apply the snapshot and never unseal.
   const accepts = snapshot.seal?.type === 'shamir' ? 'other keys' : 'only its own keys';
-  const { failure } = await leader.upload(snapshot, temporaryKeys.token, accepts);
+  const { failure } = await leader.upload(snapshot, temporaryKeys.token, accepts, progress);
   if (hasCondition(failure, 'other seal key'))
     throw leader.makeError('restore_failed', 'its KMS cannot decrypt the snapshot', kmsAdvice);
 
@@ -352,7 +358,7 @@ async function uploadAndAwaitRestore(
     if (trackEmpty(state === 'empty') >= APPLY_START_TIMEOUT_MS) throw explainFailure();
     return undefined;
   };
-  await leader.pollUntilApplied(check, explainFailure, print);
+  await leader.pollUntilApplied(check, explainFailure, { snapshot, progress, print });
 }
 
 function notAppliedError(server: RecoveryServer): SnapshotError {
@@ -372,7 +378,7 @@ async function unsealRestoredServer(
   const usesShamir = status.type === 'shamir';
   if (status.sealed && usesShamir) await enterUnsealKeys(server, status, snapshot, keys);
 
-  const leader = await awaitActiveNode(nodes);
+  const leader = await awaitActiveNode(nodes, snapshot);
   if (!usesShamir) {
     // A restart also seals such a server for a moment. After that, it would still be the temporary cluster.
     const tokenState = await ignoreFailure(leader.checkToken(temporaryKeys.token), server.signal);
@@ -405,7 +411,7 @@ async function enterUnsealKeys(
 const RESTART_ADVICE = `${CHECK_LOG_ADVICE} for the cause, then restart it and run this again`;
 
 /** Waits for an active node, and returns it. If the server has restarted, a peer can win the election. */
-async function awaitActiveNode({ server, peers }: Nodes): Promise<RecoveryServer> {
+async function awaitActiveNode({ server, peers }: Nodes, snapshot: Snapshot): Promise<RecoveryServer> {
   let status: api.SealStatus | undefined;
   const findActiveNode = async () => {
     const leader = await findLeadingNode(server, peers);
@@ -419,7 +425,8 @@ async function awaitActiveNode({ server, peers }: Nodes): Promise<RecoveryServer
     if (isWaitingForKms(status)) return server.makeError('restore_failed', 'stays sealed', RESTART_ADVICE);
     return notActiveError(server);
   };
-  return await server.pollUntil(findActiveNode, READY_TIMEOUT_MS, timeoutError);
+  // A server loads all its entities and mounts before it becomes active.
+  return await server.pollUntil(findActiveNode, READY_TIMEOUT_MS + extraTimeMsFor(snapshot), timeoutError);
 }
 
 function notActiveError(server: RecoveryServer): SnapshotError {

@@ -184,6 +184,7 @@ async function restoreAndUnseal(
     peers,
     checkSoftware,
     kmsAdvice: KMS_ADVICE,
+    progress: recovery.progress,
     print: recovery.print,
   };
   try {

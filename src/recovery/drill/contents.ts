@@ -6,7 +6,6 @@ import type { Note } from '../../base/note.ts';
 import { JsonObject, parseJson, tryParse } from '../../base/schema.ts';
 import type { Secret } from '../../base/secret.ts';
 import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
-import { verifyArchive } from '../../snapshot/archive/archive.ts';
 import { findSealedNamespace } from '../../snapshot/barrier/sealed-namespaces.ts';
 import { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
 import { isSavedByRecovery } from '../../snapshot/manifest.ts';
@@ -17,7 +16,7 @@ import { isSafeName, requestPath } from '../../vault/http/request-path.ts';
 import type { VaultRequest } from '../../vault/http/server.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
-import type { Snapshot } from '../select/choose.ts';
+import { passRecords, type Snapshot } from '../select/choose.ts';
 
 /**
  * Reading the canary is retried for this long, because a KV v2 engine is not ready right after a server
@@ -85,13 +84,11 @@ export function makeServerCanaryReader(server: RecoveryServer, token: Secret): C
 /**
  * Returns a function that decrypts the canary from the snapshot's file, without a server, as `recover` does.
  */
-export function makeFileCanaryReader({ unseal, signal }: Recovery, snapshot: Snapshot): CanaryReader {
+export function makeFileCanaryReader(recovery: Recovery, snapshot: Snapshot): CanaryReader {
   return async (canary) => {
     const path = withCanaryNamespace(canary);
-    const reader = new SecretReader({ unseal, paths: [path] });
-    let needsAnotherPass = true;
-    while (needsAnotherPass)
-      needsAnotherPass = reader.finish(await verifyArchive(snapshot.read(signal), reader));
+    const reader = new SecretReader({ unseal: recovery.unseal, paths: [path] });
+    await passRecords(recovery, snapshot, reader);
     reader.requireReadable();
     return parseJson(reader.found.get(path)?.value?.reveal() ?? 'null');
   };

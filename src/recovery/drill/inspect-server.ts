@@ -34,7 +34,10 @@ export async function inspectRestoredServer(
   const { values } = recovery.loaded;
   const { product, server_version: version } = await server.describe();
 
-  const { mountCount, brokenMounts, uncheckedWarnings, sealedNamespaces } = await checkMounts(server, token);
+  const { mountCount, brokenMounts, uncheckedWarnings, sealedNamespaces } = await recovery.progress.track(
+    'checking the mounts',
+    () => checkMounts(server, token),
+  );
   for (const error of await findUnreadablePaths(values.drill.paths ?? [], server, token, sealedNamespaces))
     problems.push(toNote('drill.paths', error));
   for (const { path: subject, advice: fix } of brokenMounts) {

@@ -74,9 +74,9 @@ export async function replaceState(
   const sentAtMs = Date.now() - (server.server.skewMs ?? 0);
   try {
     const accepts = wasRekeyed ? 'other keys' : 'only its own keys';
-    const { failure, isSent } = await server.upload(snapshot, token, accepts);
+    const { failure, isSent } = await server.upload(snapshot, token, accepts, recovery.progress);
     const graceMs = chooseGraceMs(failure, isSent);
-    await awaitOldStateGone(recovery, target, proof, { failure, graceMs });
+    await awaitOldStateGone(recovery, snapshot, target, proof, { failure, graceMs });
     return await compareCanary(recovery, snapshot, { sentAtMs, graceMs });
   } catch (error) {
     if (hasCode(error, 'refused')) throw error;
@@ -112,6 +112,7 @@ function isRefusalByVault({ code, httpStatus = 0 }: SnapshotError): boolean {
  */
 async function awaitOldStateGone(
   recovery: Recovery,
+  snapshot: Snapshot,
   target: RestoreTarget,
   proof: ProofToken,
   { failure, graceMs }: { readonly failure: SnapshotError | undefined; readonly graceMs: number },
@@ -144,7 +145,7 @@ async function awaitOldStateGone(
   };
 
   try {
-    await server.pollUntilApplied(checkState, timeoutError, recovery.print);
+    await server.pollUntilApplied(checkState, timeoutError, { ...recovery, snapshot });
   } finally {
     for (const peer of peers) peer.server.close();
   }

@@ -295,8 +295,11 @@ async function readCurrentFingerprint({ recovery, target }: RestoreJob): Promise
   const { server, token } = target;
   try {
     const request = { token, stallTimeoutMs: recovery.loaded.values.stall_timeout };
-    const archive = await readSnapshot(server.server.withSingleConnection(), request, server.signal);
-    return (await verifyArchive(archive, { sealType: target.cluster.seal_type })).sealFingerprint;
+    return await recovery.progress.track('reading the current state', async (onProgress) => {
+      const archive = await readSnapshot(server.server.withSingleConnection(), request, server.signal);
+      return (await verifyArchive(archive, { sealType: target.cluster.seal_type, onProgress }))
+        .sealFingerprint;
+    });
   } catch (thrown) {
     throw explainSnapshotFailure(thrown, target, '');
   }

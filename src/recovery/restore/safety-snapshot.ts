@@ -19,7 +19,7 @@ import {
   toKeepField,
 } from '../../snapshot/manifest.ts';
 import { nameSnapshot } from '../../snapshot/name.ts';
-import { type IncomingSnapshot, receive } from '../../snapshot/receive.ts';
+import { type IncomingSnapshot, type ReceivedSnapshot, receive } from '../../snapshot/receive.ts';
 import { signManifest } from '../../snapshot/signature.ts';
 import { storeSnapshot } from '../../storage/snapshots/store-snapshot.ts';
 import { findLeader } from '../../vault/leader.ts';
@@ -101,7 +101,7 @@ async function saveWithDaemon(
  * safety snapshot goes to the first destination.
  */
 async function saveWithoutDaemon(
-  { loaded, host, spools, destinations, print }: Recovery,
+  { loaded, host, spools, destinations, print, progress }: Recovery,
   { source, target, reason, sources }: SafetySnapshotRequest,
 ): Promise<SafetySnapshot> {
   const { token, cluster } = target;
@@ -134,8 +134,10 @@ async function saveWithoutDaemon(
     await signManifest(makeManifest({ ...stored, ...run }, cluster, summary, mounts), signatures);
 
   const incoming = { name, recipients, leastIndex, sealType: cluster.seal_type, open, describe };
-  const received = await receive(incoming, spools, signal);
+  const { onProgress, end: endStep } = progress.start('saving the current state');
+  let received: ReceivedSnapshot | undefined;
   try {
+    received = await receive({ ...incoming, onProgress }, spools, signal);
     // Ignore a fixed file name that the destination might have (`staticName`). Under that name, the safety
     // snapshot would overwrite the snapshot that we are about to restore.
     const folder = { ...destination, staticName: undefined, signatures };
@@ -146,7 +148,8 @@ async function saveWithoutDaemon(
     }
     return { manifest, location: destination.storage.locate(stored.key) };
   } finally {
-    await received.close();
+    endStep();
+    await received?.close();
   }
 }
 

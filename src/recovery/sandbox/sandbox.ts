@@ -93,6 +93,7 @@ export async function withOpenedSnapshot<Result>(
         keys,
         progressPath: `${directory}/progress`,
         kmsAdvice: KMS_ADVICE,
+        progress: recovery.progress,
       });
       const logIn = () => (keys.length > 0 ? server.makeRootToken(keys) : logInWithoutKeys(recovery, server));
       return await work({ server, directory, binary, logIn });
@@ -147,7 +148,7 @@ async function withOwnServer<Result>(
   { product, bytes, needsKms, extra: extraConfig }: ServerNeeds,
   work: (empty: EmptyServer) => Promise<Result>,
 ): Promise<Result> {
-  const { loaded, host, stateDirectory, print, signal } = recovery;
+  const { loaded, host, stateDirectory, print, progress, signal } = recovery;
   const { server: configuredBinary } = loaded.values.drill;
   const binary = findBinary(recovery.binary ?? configuredBinary, product, host.env.PATH);
   // Root must not run a configured binary that another user can change. A binary from `--rehearse` needs no
@@ -188,7 +189,7 @@ async function withOwnServer<Result>(
     const advice = needsKms
       ? 'check that the KMS in "drill.seal_file" responds to this host, because the server waits for it'
       : 'check that this host has enough memory';
-    await awaitEmptyServer(server, advice);
+    await progress.track('starting an isolated server', () => awaitEmptyServer(server, advice));
     return await work({ server, directory, binary });
   } catch (error) {
     // The caught error might only be a symptom. Throw the underlying cause instead, if there is any: the
@@ -203,7 +204,9 @@ async function withOwnServer<Result>(
     await stopServer?.();
     stopCredentialService?.();
     connection.close();
-    await removeDirectory().catch(() => print(`cannot remove ${directory}`));
+    await progress
+      .track('removing the isolated server', removeDirectory)
+      .catch(() => print(`cannot remove ${directory}`));
   }
 }
 

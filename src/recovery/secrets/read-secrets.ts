@@ -89,21 +89,27 @@ export async function* readHistory(
   let totalBytes = 0;
   for (const [, copies] of snapshots) totalBytes += copies[0]!.size;
   let doneBytes = 0;
-  for (const [time, copies] of snapshots) {
-    const takenAt = new Date(time);
-    const result = await readAnyCopy(recovery, copies, paths);
-    if (result instanceof SnapshotError) {
-      // This auto-unseal snapshot cannot be opened without its KMS. Throw the error, because the caller
-      // (`withTemporaryKit`) then uses the KMS to make an emergency kit, and repeats the search with that
-      // kit.
-      if (result.code === 'not_opened') throw result;
-      const message = `cannot read all snapshots, such as the one from ${formatTime(takenAt)}: ${result.message}`;
-      onUnreadable(result.reworded({ message }));
-    } else {
-      yield { takenAt, secrets: await withoutUnlistable(result, paths, recovery) };
+  // The caller can read a snapshot again in between, and that step is shown instead.
+  const { onProgress, end } = recovery.progress.start('searching older snapshots', 'background');
+  const onBytes = (bytes: number) => onProgress(doneBytes + bytes, totalBytes);
+  try {
+    for (const [time, copies] of snapshots) {
+      const takenAt = new Date(time);
+      const result = await readAnyCopy(recovery, copies, paths, onBytes);
+      if (result instanceof SnapshotError) {
+        // This auto-unseal snapshot cannot be opened without its KMS. Throw the error, because the caller
+        // (`withTemporaryKit`) then uses the KMS to make an emergency kit, and repeats the search with that
+        // kit.
+        if (result.code === 'not_opened') throw result;
+        const message = `cannot read all snapshots, such as the one from ${formatTime(takenAt)}: ${result.message}`;
+        onUnreadable(result.reworded({ message }));
+      } else {
+        yield { takenAt, secrets: await withoutUnlistable(result, paths, recovery) };
+      }
+      doneBytes += copies[0]!.size;
     }
-    doneBytes += copies[0]!.size;
-    recovery.onProgress(doneBytes, totalBytes);
+  } finally {
+    end();
   }
 }
 
@@ -111,12 +117,13 @@ async function readAnyCopy(
   recovery: Recovery,
   copies: readonly Candidate[],
   paths: readonly string[],
+  onBytes: (bytes: number) => void,
 ): Promise<Secrets | SnapshotError> {
   let error = new SnapshotError('not_found', 'no intact copy found');
   for (const candidate of copies) {
     const reader = new SecretReader({ unseal: recovery.unseal, paths, stopsEarly: true });
     try {
-      await fetchCandidate(candidate, recovery, { reader });
+      await fetchCandidate(candidate, recovery, { reader, onBytes });
     } catch (thrown) {
       // The reader throws on purpose to end the download as soon as it has found all paths. That is a
       // success.

@@ -24,6 +24,7 @@ import { basename } from 'node:path';
 import { inParallel } from '../../base/async/parallel.ts';
 import { NEVER_ABORTED } from '../../base/async/timeout.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
+import { formatCount } from '../../base/units.ts';
 import { ignoreCodes, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { type SafetySnapshotRequest, saveCurrentState } from '../restore/safety-snapshot.ts';
@@ -122,7 +123,7 @@ export async function writeWithEngines(
     await saveBeforeWrite(recovery, target, sources, askDaemon).catch((thrown: unknown) =>
       confirmUnsaved(recovery, target, thrown),
     );
-    const results = await writeAll(planned);
+    const results = await writeAll(planned, recovery);
     const recovered = engines.filter(({ path }) => !(results.get(path) instanceof SnapshotError));
     const summary = recovered.map(
       ({ path }) =>
@@ -181,6 +182,7 @@ async function confirmUnsaved(
  */
 export async function writeAll(
   planned: readonly Difference[],
+  { progress }: Recovery,
 ): Promise<ReadonlyMap<string, string | SnapshotError>> {
   const writeItem = async ({ path, write, caveats = [] }: Difference) => {
     const describeSuccess = () => (caveats.some(({ code }) => code) ? 'incomplete' : 'recovered');
@@ -193,5 +195,6 @@ export async function writeAll(
   const concurrency = planned.some(({ engineSnapshot }) => engineSnapshot) ? 1 : undefined;
   // Do not abort this loop on Ctrl-C, so that every item gets a result. The remaining writes then fail
   // immediately, and each is reported with its error.
-  return new Map(await inParallel(planned, writeItem, NEVER_ABORTED, concurrency));
+  const write = () => inParallel(planned, writeItem, NEVER_ABORTED, concurrency);
+  return new Map(await progress.track(`writing ${formatCount(planned.length, 'item')}`, write));
 }

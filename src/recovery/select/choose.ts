@@ -181,11 +181,18 @@ async function tryCandidate(
   recovery: Recovery,
   { isSpoolOptional, onFault }: ChoiceRules,
 ): Promise<Snapshot | SnapshotError> {
+  const fetchInto = (target: Spool | undefined) =>
+    recovery.progress.track(`reading ${candidate.name}`, (onProgress) =>
+      fetchCandidate(candidate, recovery, {
+        spool: target,
+        onBytes: (bytes) => onProgress(bytes, candidate.size),
+      }),
+    );
   try {
-    return await fetchCandidate(candidate, recovery, { spool }).catch(async (error: unknown) => {
+    return await fetchInto(spool).catch(async (error: unknown) => {
       if (!isSpoolOptional || !hasCode(error, 'spool_failed')) throw error;
       if (spool) await ignoreCodes(spool.remove(), 'spool_failed');
-      return await fetchCandidate(candidate, recovery, {});
+      return await fetchInto(undefined);
     });
   } catch (error) {
     const fault = explainFault(toExpectedError(error, recovery.signal), candidate);
@@ -212,13 +219,21 @@ function isInArchiveTier(fault: SnapshotError): boolean {
   return fault.code === 'object_cold';
 }
 
-export async function readRecords({ signal }: Recovery, snapshot: Snapshot, reader: RecordReader) {
+export async function readRecords(recovery: Recovery, snapshot: Snapshot, reader: RecordReader) {
   requireKnownContents(snapshot.name, snapshot.summary.unknownContents);
   try {
-    while (reader.finish(await verifyArchive(snapshot.read(signal), reader)));
+    await passRecords(recovery, snapshot, reader);
   } catch (error) {
-    throw explainFault(toExpectedError(error, signal), snapshot);
+    throw explainFault(toExpectedError(error, recovery.signal), snapshot);
   }
+}
+
+/** Passes all records to the reader, as often as it needs them. Unlike `readRecords`, this explains no errors. */
+export async function passRecords({ signal, progress }: Recovery, snapshot: Snapshot, reader: RecordReader) {
+  const { onRecord } = reader;
+  await progress.track(`searching ${snapshot.name}`, async (onProgress) => {
+    while (reader.finish(await verifyArchive(snapshot.read(signal), { onRecord, onProgress })));
+  });
 }
 
 function notFoundError({ snapshot, before }: SnapshotSelector): SnapshotError {
@@ -243,11 +258,17 @@ function refuseOtherCluster({ loaded }: Recovery, candidates: readonly Candidate
     });
 }
 
+interface FetchOptions {
+  readonly spool?: Spool | undefined;
+  readonly reader?: RecordReader | undefined;
+  onBytes(bytes: number): void;
+}
+
 /** Downloads a candidate, and verifies every byte on its way to the spool or to `reader`. */
 export async function fetchCandidate(
   { name, destination, takenAt, readManifests, read }: Candidate,
   { loaded, signal }: Recovery,
-  { spool, reader }: { readonly spool?: Spool | undefined; readonly reader?: RecordReader | undefined },
+  { spool, reader, onBytes }: FetchOptions,
 ): Promise<Snapshot> {
   const { identity } = loaded.values;
   const { onRecord } = reader ?? {};
@@ -255,7 +276,7 @@ export async function fetchCandidate(
   // A reader can stop early, before the archive itself shows that it has unknown contents.
   if (reader) requireKnownContents(name, manifest?.unknown_contents);
   const keep = spool && ((chunk: Uint8Array) => spool.append(chunk));
-  const summary = await verifySnapshot(read(signal), { manifest, identity, keep, onRecord });
+  const summary = await verifySnapshot(read(signal), { manifest, identity, keep, onRecord, onBytes });
   spool?.end();
   if (summary === undefined) throw new SnapshotError('no_identity', 'is encrypted');
 

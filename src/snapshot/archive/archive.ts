@@ -15,6 +15,7 @@
 import { createGunzip, type Gunzip } from 'node:zlib';
 import { type Content, releaseBuffer, StreamHash } from '../../base/async/chunks.ts';
 import { fieldOf } from '../../base/fields.ts';
+import type { OnProgress } from '../../base/progress.ts';
 import { SnapshotError } from '../../errors.ts';
 import { ArchiveFindings, type ArchiveMeta, type OnRecord, readArchiveContents } from './archive-contents.ts';
 import { ByteReader } from './byte-reader.ts';
@@ -38,6 +39,8 @@ export interface VerifyArchiveOptions {
   readonly sealType?: string | undefined;
   /** Is called with each compressed chunk before it is verified, so that the caller can save the archive. */
   readonly keep?: ((chunk: Uint8Array) => Promise<void>) | undefined;
+  /** Is called with decompressed bytes, because the archive itself says how many of those it has. */
+  readonly onProgress?: OnProgress | undefined;
 }
 
 /**
@@ -49,7 +52,7 @@ const GUNZIP_BUFFER_BYTES = 1024 * 1024;
 /** Reads a whole archive and returns its summary. Throws `archive_corrupt` if it is damaged or incomplete. */
 export async function verifyArchive(
   archive: AsyncIterable<Uint8Array>,
-  { onRecord, keep, sealType }: VerifyArchiveOptions = {},
+  { onRecord, keep, sealType, onProgress }: VerifyArchiveOptions = {},
 ): Promise<ArchiveSummary> {
   const findings = new ArchiveFindings();
   const contents = new ByteReader((bytes) => readArchiveContents(bytes, findings, onRecord));
@@ -60,21 +63,30 @@ export async function verifyArchive(
   let compressedBytes = 0;
 
   const parsing = parseDecompressed(gunzip, contents);
-  // The error is thrown where `parsing` is awaited. Until then, it must not count as an unhandled rejection.
-  parsing.catch(() => undefined);
+  // If the parser fails, zlib never calls back, so the end of the parser also ends the wait for a chunk.
+  // `Promise.race` would do that too, but would leak memory for each chunk until `parsing` has settled.
+  let hasParserEnded = false;
+  let decompressed = Promise.withResolvers<unknown>();
+  const onParserEnd = () => {
+    hasParserEnded = true;
+    decompressed.resolve(undefined);
+  };
+  parsing.then(onParserEnd, onParserEnd);
   try {
     for await (const chunk of archive) {
       await keep?.(chunk);
       // zlib decompresses the chunk in another thread while we compute the checksum.
-      const decompressed = new Promise((resolve) => gunzip.write(chunk, resolve));
+      decompressed = Promise.withResolvers();
+      gunzip.write(chunk, decompressed.resolve);
       hash.update(chunk);
       lastBytes = Buffer.concat([lastBytes, chunk.subarray(-4)]).subarray(-4);
       compressedBytes += chunk.length;
-      // If the parser fails, zlib never calls back, so also stop waiting when `parsing` rejects.
-      await Promise.race([decompressed, parsing]);
+      if (!hasParserEnded) await decompressed.promise;
+      if (hasParserEnded) await parsing;
       // zlib silently ignores data that follows the end of the gzip stream. Detect such data by checking that
       // zlib has consumed all bytes.
       if (gunzip.bytesWritten < compressedBytes) throw damagedArchiveError('unexpected data after its end');
+      onProgress?.(contents.position, findings.meta?.stateBytes);
     }
 
     gunzip.end();

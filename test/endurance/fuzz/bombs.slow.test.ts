@@ -91,6 +91,22 @@ describe('an archive that tries to exhaust memory or time', () => {
     expect(error).toMatchObject({ message: 'archive: is incomplete' });
     expect(memoryBytes).toBeLessThan(32 * MIB);
   });
+
+  it('needs no more memory if it arrives in more chunks', async () => {
+    // A download of 5 GB has 80,000 chunks of 64 kB.
+    const archive = buildArchive({ padStateTo: 10_000, level: 0 });
+    const heapBytes: number[] = [];
+    const byteByByte = async function* () {
+      for (let offset = 0; offset < archive.length; offset += 1) {
+        yield archive.subarray(offset, offset + 1);
+        if (offset !== 3_000 && offset !== 13_000) continue;
+        await collectGarbage();
+        heapBytes.push(process.memoryUsage().heapUsed);
+      }
+    };
+    await verifyArchive(byteByByte());
+    expect(heapBytes[1]! - heapBytes[0]!).toBeLessThan(MIB);
+  });
 });
 
 /** Returns an archive of 100 kB that contains 96 MB of names. */

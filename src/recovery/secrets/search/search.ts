@@ -74,8 +74,8 @@ class Search {
     const { snapshot, clusterId, takenAt } = contents;
     await this.#sources.confirmOrigin(this.#recovery, this.#live, snapshot, clusterId);
 
-    const byRequest = await Promise.all(
-      requests.map((request) => compareWithLive(request, contents, this.#live)),
+    const byRequest = await this.#recovery.progress.track('comparing with the cluster', () =>
+      Promise.all(requests.map((request) => compareWithLive(request, contents, this.#live))),
     );
     const differences = byRequest.flat();
     const providesValue = differences.some(({ path, write }) => write && this.#isStillWanted(path));

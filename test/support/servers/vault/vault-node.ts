@@ -24,6 +24,8 @@ export interface VaultNodeSettings {
   readonly performanceMultiplier?: number | bigint | undefined;
   /** How often autopilot updates its state. The default is `1s`. */
   readonly autopilotUpdateInterval?: string | undefined;
+  /** HCL that is added to the `storage` block. */
+  readonly storage?: string | undefined;
   /** HCL that is added to the `listener` block. */
   readonly listener?: string | undefined;
   /** HCL that is appended to the configuration. */
@@ -224,6 +226,7 @@ export class VaultNode {
       tls,
       performanceMultiplier = 1,
       autopilotUpdateInterval = '1s',
+      storage = '',
       extraConfig = '',
     } = this.settings;
     const listener = [`address = "${ip}:${port}"`, `cluster_address = "${ip}:${clusterPort}"`];
@@ -247,6 +250,7 @@ storage "raft" {
   performance_multiplier = "${performanceMultiplier}"
   autopilot_update_interval = "${autopilotUpdateInterval}"
   autopilot_reconcile_interval = "2s"
+  ${storage}
 }
 listener "tcp" {
   ${listener.join('\n  ')}

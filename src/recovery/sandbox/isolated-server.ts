@@ -69,6 +69,11 @@ const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = 
     'run this with sudo. In a container, start an empty server next to it and set "drill.server" to its URL',
   ],
   [
+    // `unshare` prints this when it tries to pass on the SIGKILL that has ended the server.
+    /sigprocmask unblock failed/,
+    'the server was killed, probably for lack of memory: check the kernel log, and use a host with more memory',
+  ],
+  [
     /setpriv: activate capabilities: Operation not permitted/,
     'allow drills in the systemd unit: ' +
       'run "install -D -m 0644 /usr/share/doc/vault-snapshotd/examples/drill.conf.example ' +
@@ -118,6 +123,9 @@ export async function startIsolatedServer(
     // Turn off autopilot. A single node does not need it, and a restore that interrupts it can hang forever.
     VAULT_RAFT_AUTOPILOT_DISABLE: '1',
     BAO_RAFT_AUTOPILOT_DISABLE: '1',
+    // The server restores 50,000 records in one transaction, which it keeps in memory. By default, Go collects
+    // garbage only once the heap has doubled.
+    GOGC: '20',
   };
   const command = [binary, 'server', `-config=${directory}/server.hcl`];
   const connectErrors = new Map<string, Error>();

@@ -11,10 +11,10 @@ import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { cpus, loadavg } from 'node:os';
 import { join, resolve } from 'node:path';
 import { formatBytes } from '../../../src/base/units.ts';
+import { fillWithSecrets, openCluster } from '../../support/recovery/large-clusters.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import { appRole, fillVault } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
-import { fillWithSecrets, openCluster } from './large-clusters.ts';
 import { measureUsage, type Usage } from './large-usage.ts';
 
 const PAGE = join(ROOT, 'test/endurance/bench/results/large.md');
@@ -93,7 +93,10 @@ async function measureCluster(
 async function configure(node: VaultNode, directory: string) {
   const stateDirectory = join(directory, 'state');
   await mkdir(stateDirectory, { recursive: true, mode: 0o700 });
-  await node.request('PUT', 'sys/mounts/canary', { type: 'kv', options: { version: '2' } }, node.rootToken);
+  await node.write('sys/mounts/canary', { type: 'kv', options: { version: '2' } }).catch((error: Error) => {
+    // An earlier run has enabled it.
+    if (!error.message.includes('already in use')) throw error;
+  });
   await node.write('canary/data/ready', { data: {} });
   const policy = 'path "*" { capabilities = ["create", "read", "update"] }';
   const { roleId, secretId } = await appRole(node, { policy });

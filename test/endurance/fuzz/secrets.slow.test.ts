@@ -148,8 +148,8 @@ it('compares as many authentic secrets as fit into memory, and says so if they d
   await writeFile(file, await node.snapshot());
   const archive = await ForgedArchive.from(file, node);
   const existingKey = archive.findKey('/team/c');
-  for (let number = 0; number < 8500; number += 1)
-    archive.set(`${existingKey}${number}`.padEnd(32_000, 'x'), '{}');
+  for (let number = 0; number < 17_000; number += 1)
+    archive.set(`${existingKey}${number}`.padEnd(16_000, 'x'), '{}');
   await writeFile(file, archive.build());
 
   const diffWith = (heapMegabytes: number) => {

@@ -1,5 +1,6 @@
 // This folder tests recoveries against an attacker who holds the unseal keys. This file forges archives that
-// pass every check. forged-names.ts uses it to put dangerous names into a snapshot.
+// pass every check. forged-names.ts uses it to put dangerous names into a snapshot, and
+// large-clusters.ts to fill a server quickly.
 
 import {
   createCipheriv,

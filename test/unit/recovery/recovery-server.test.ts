@@ -5,7 +5,7 @@ import { MINUTE_MS } from '../../../src/base/units.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { RecoveryServer } from '../../../src/recovery/recovery-server.ts';
 import type { Snapshot } from '../../../src/recovery/select/choose.ts';
-import { connect } from '../../../src/vault/http/server.ts';
+import type { Server } from '../../../src/vault/http/server.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 
@@ -14,7 +14,7 @@ it.each([
   [5e9, 'applied'],
 ])('waits an hour for a server to apply a snapshot only if it is large: %d bytes', async (stateBytes, expected) => {
   const clock = new FakeClock();
-  const server = new RecoveryServer(connect('http://127.0.0.1:1'), NEVER_ABORTED, clock);
+  const server = new RecoveryServer({ endpoint: {} } as Server, NEVER_ABORTED, clock);
   const snapshot = { summary: { meta: { stateBytes } } } as Snapshot;
   const check = async () => {
     clock.pass(MINUTE_MS);

@@ -140,5 +140,11 @@ describe('shell', () => {
     expect(await terminal.ended).toBe(1);
     expect(terminal.screen).toContain('isolated server: ');
     await expectNothingLeft(fixture.state);
+
+    // If memory runs out, the kernel only kills the server itself.
+    const { terminal: last } = await openShell();
+    last.type(`kill -9 $(pgrep --newest -f 'server -config=${fixture.state}')\r`);
+    expect(await last.ended).toBe(1);
+    expect(last.screen).toContain('the server was killed, probably for lack of memory');
   });
 });

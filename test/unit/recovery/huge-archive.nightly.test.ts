@@ -4,11 +4,16 @@ import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import { createGzip } from 'node:zlib';
 import { expect, it } from 'vitest';
-import { replaceRecords } from '../../src/recovery/sandbox/replace-records.ts';
-import { verifyArchive } from '../../src/snapshot/archive/archive.ts';
-import { paddingOf } from '../../src/snapshot/archive/tar.ts';
-import { initializedVaultEntries, metaText, stateRecords, tarMember } from '../support/fixtures/archive.ts';
-import { sha256Hex } from '../support/helpers/sha256.ts';
+import { replaceRecords } from '../../../src/recovery/sandbox/replace-records.ts';
+import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
+import { paddingOf } from '../../../src/snapshot/archive/tar.ts';
+import {
+  initializedVaultEntries,
+  metaText,
+  stateRecords,
+  tarMember,
+} from '../../support/fixtures/archive.ts';
+import { sha256Hex } from '../../support/helpers/sha256.ts';
 
 const RECORDS = 8200;
 const FIRST_RECORDS = stateRecords(initializedVaultEntries());

@@ -1,4 +1,4 @@
-// Creates the clusters that large.ts measures. Each is a real OpenBao server. Filling one takes minutes, so its
+// Creates the clusters that the benchmark large.ts measures. Each is a real OpenBao server. Filling one takes minutes, so its
 // data stays in its directory, and the next run starts the server from there.
 
 import { createCipheriv, createHmac, createSecretKey, hash, hkdfSync, randomBytes } from 'node:crypto';
@@ -9,11 +9,11 @@ import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { poll } from '../../../src/base/time/clock.ts';
 import { MINUTE_MS } from '../../../src/base/units.ts';
 import { encodeProtobufField } from '../../../src/recovery/sandbox/replace-records.ts';
-import { varint } from '../../support/fixtures/archive.ts';
-import { freePorts } from '../../support/helpers/ports.ts';
-import { ForgedArchive } from '../../support/recovery/forged-archive.ts';
-import { OPENBAO, serverBinary } from '../../support/servers/install/binaries.ts';
-import { VaultNode } from '../../support/servers/vault/vault-node.ts';
+import { varint } from '../fixtures/archive.ts';
+import { freePorts } from '../helpers/ports.ts';
+import { OPENBAO, serverBinary } from '../servers/install/binaries.ts';
+import { VaultNode } from '../servers/vault/vault-node.ts';
+import { ForgedArchive } from './forged-archive.ts';
 
 /** Starts the server in this directory. If it is new, `fill` gives it its data. */
 export async function openCluster(

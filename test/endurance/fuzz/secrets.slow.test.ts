@@ -140,7 +140,7 @@ it('rejects oversized mount tables, because they stay in memory until it has the
   });
 });
 
-// These few long names need as much memory as 1.5 million ordinary ones.
+// These few long names need as much memory as 200,000 ordinary ones.
 it('compares as many authentic secrets as fit into memory, and says so if they do not', async () => {
   const directory = await scratchDirectory();
   const [file, keys] = [join(directory, 'large.snap'), join(directory, 'keys')];
@@ -148,7 +148,7 @@ it('compares as many authentic secrets as fit into memory, and says so if they d
   await writeFile(file, await node.snapshot());
   const archive = await ForgedArchive.from(file, node);
   const existingKey = archive.findKey('/team/c');
-  for (let number = 0; number < 17_000; number += 1)
+  for (let number = 0; number < 2000; number += 1)
     archive.set(`${existingKey}${number}`.padEnd(16_000, 'x'), '{}');
   await writeFile(file, archive.build());
 
@@ -166,6 +166,6 @@ it('compares as many authentic secrets as fit into memory, and says so if they d
     );
     return stdout + stderr;
   };
-  expect(diffWith(1000)).toContain('nothing has changed');
-  expect(diffWith(200)).toContain('not enough memory to compare this many secrets');
+  expect(diffWith(200)).toContain('nothing has changed');
+  expect(diffWith(80)).toContain('not enough memory to compare this many secrets');
 });

@@ -126,10 +126,10 @@ function findServerNeeds({ summary, manifest, seal }: Snapshot): ServerNeeds {
 }
 
 /**
- * During a restore, a server can have three copies of the data on its disk: the stored snapshot, the received
- * snapshot, and the applied data.
+ * During a restore, a server has the unpacked snapshot and its new database on its disk. With small records, the
+ * database is 2.5 times as large as the snapshot.
  */
-const COPIES_ON_DISK = 3;
+const COPIES_ON_DISK = 3.5;
 const START_TIMEOUT_MS = 60_000;
 
 export async function withEmptyServer<Result>(

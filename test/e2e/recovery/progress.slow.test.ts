@@ -37,7 +37,7 @@ it.each([
         if (bytes > 2_000_000) await untilShown(host, line);
       }
     };
-    await exchange.relay(response, pauseHalfway());
+    return await exchange.relay(response, pauseHalfway());
   });
   const { directory } = await createRecoveryFixture(node, {}, { addr: proxy.address });
   const argv = ['--once', '--config', `${directory}/snapshot.json`];

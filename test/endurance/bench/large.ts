@@ -153,6 +153,7 @@ destination. ${new Date().toISOString().slice(0, 10)}, ${cpus().length} processo
 The large secrets were written through the API. The small ones were encrypted with the cluster's keys, and restored
 into the server. All snapshots are the server's own.
 
+- **Time** only says something if the load is below the number of processors. Otherwise, compare **CPU**.
 - **CPU** and **resident** are the processor time and the peak memory of the command's own process.
 - **Silence** is the longest time without output, when the output isn't a terminal.
 - **Anonymous** memory and **tmpfs** include a drill's server. A memory limit must have room for both.

@@ -239,6 +239,7 @@ async function writePage(tls: ServerTls): Promise<void> {
 with a round trip of ${ROUND_TRIP_MS} ms and ${MEGABITS} Mbit/s. The link delays IP packets between two network namespaces, so TCP's windows
 are real. Our times include the spool, the verification of the archive and the manifest. Neither time includes the start
 of the process. The servers are MinIO and Azurite with TLS, and fake-gcs-server without, on the same processors.
+Above 256 MiB, rclone downloads over four connections. We always use one, so a larger download can fall behind.
 
 Medians of ${rounds} rounds, ${new Date().toISOString().slice(0, 10)}, ${cpus().length} processors (${cpus()[0]?.model}), load ${load}, Node ${process.versions.node}, ${rcloneVersion.split('\n')[0]}.
 

@@ -104,6 +104,8 @@ spec:
         # A lone server needs no autopilot, and a restore that interrupts it can hang.
         - { name: VAULT_RAFT_AUTOPILOT_DISABLE, value: '1' }
         - { name: BAO_RAFT_AUTOPILOT_DISABLE, value: '1' }
+        # Collecting garbage earlier saves memory during the restore.
+        - { name: GOGC, value: '20' }
       securityContext: {{- toYaml .securityContext.container | nindent 8 }}
       resources: {{- toYaml .resources | nindent 8 }}
       volumeMounts:

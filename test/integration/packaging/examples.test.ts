@@ -128,8 +128,9 @@ describe('the Helm examples', () => {
       readRepositoryFile(GUIDE),
       readExample('helmfile/prod.yaml'),
       readExample('crossplane/drill-values.yaml'),
+      readExample('../docs/sizing.md'),
     ].map((text) => /(\w+) times the size of the snapshot/.exec(text)?.[1]);
-    expect(rules).toEqual(['five', 'five', 'five']);
+    expect(rules).toEqual(['five', 'five', 'five', 'five']);
   });
 });
 

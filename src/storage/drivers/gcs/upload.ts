@@ -25,6 +25,7 @@ const BUFFERED_PART_BYTES = 8 * 1024 * 1024;
 /** A part is resumed this often, so that a short outage does not restart the whole upload. */
 const MAX_RESUMES = 3;
 const INCOMPLETE_STATUS = 308;
+const SESSION_GONE_STATUS = 410;
 
 type GcsOptions = NonNullable<GcsSettings['options']>;
 
@@ -133,6 +134,9 @@ async function askSession(
       isComplete: true,
       generation: parse(UploadedObjectSchema, data, invalidResponseError).generation,
     };
+  // This upload cannot be resumed, but a retry opens a new session.
+  if (status === SESSION_GONE_STATUS)
+    throw new SnapshotError('storage_unavailable', 'Google has dropped the upload session');
   if (isWrongHash(status, text))
     throw new SnapshotError('storage_mismatch', 'Google received different data than was sent');
   throw Object.assign(new Error(text || `status ${status}`), { response: { status, headers, data } });

@@ -55,6 +55,7 @@ const KEEPS_NOTHING: GcsFault = { kind: 'keep', bytes: 0 };
 
 it.each<[string, GcsStep, GcsFault[], string]>([
   ['loses earlier parts', 'end', [{ kind: 'forget-all' }], 'storage_unavailable'],
+  ['has dropped the session', 'end', [{ kind: 'answer', status: 410 }], 'storage_unavailable'],
   ['never stores a part', 'end', Array(4).fill(KEEPS_NOTHING), 'storage_unavailable'],
   ['reports the end too early', 'chunk', [{ kind: 'page', text: '{"generation":"1"}' }], 'storage_failed'],
   ['responds with a web page', 'end', [{ kind: 'page', text: '<html>' }], 'storage_failed'],

@@ -1,4 +1,4 @@
-// Shows an operator that a command is still working, and how far it has got. A command wraps each step that can
+// Shows an operator that a command is still working, and its progress. A command wraps each step that can
 // take long in `track`. A quick step shows nothing. A slow one shows one of these lines:
 //
 //   45% of 5.05 GB, 12 s left: reading raft_snapshot-1700000000000000000.snap
@@ -58,7 +58,7 @@ export class Progress {
     return {
       onProgress: (bytes, total) => step.update(bytes, total),
       end: () => {
-        if (this.#isFirst(step)) this.clear();
+        if (this.#isDisplayed(step)) this.clear();
         this.#steps.delete(step);
         ended.abort();
       },
@@ -91,11 +91,11 @@ export class Progress {
     for (;;) {
       await waitFor(intervalMs, this.#clock, ended);
       if (ended.aborted) return;
-      if (this.#isFirst(step) && !this.#isHidden) this.#show(toOneLine(step.describe()));
+      if (this.#isDisplayed(step) && !this.#isHidden) this.#show(toOneLine(step.describe()));
     }
   }
 
-  #isFirst(step: Step): boolean {
+  #isDisplayed(step: Step): boolean {
     const steps = [...this.#steps];
     return step === (steps.find(({ priority }) => priority === 'foreground') ?? steps[0]);
   }

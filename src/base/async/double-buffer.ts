@@ -3,10 +3,7 @@ import { releaseBuffer } from './chunks.ts';
 
 /** Chunks have at least this size, because smaller chunks would slow down the verification of a snapshot. */
 const CHUNK_BYTES = 512 * 1024;
-/**
- * No chunk of a stream may be larger than this. Node reads 64 KiB from a socket at once, and the connection
- * for Vault's snapshots reads this much.
- */
+/** Node reads 64 KiB from a socket at once, and the connection for Vault's snapshots reads this much. */
 export const SOCKET_READ_BYTES = 256 * 1024;
 /** A buffer that is almost full has room for one more read from the socket. */
 const BUFFER_BYTES = CHUNK_BYTES + SOCKET_READ_BYTES;
@@ -33,7 +30,7 @@ export async function* readBody(body: Readable): AsyncGenerator<Buffer, void, un
 /**
  * Collects a stream in two buffers: one buffer is filled while the consumer uses the other buffer. Node's own
  * iterator would copy every byte into new memory, and 70 MB would accumulate before the garbage collector
- * runs.
+ * runs. The stream's chunks are freed once they are copied, so nothing else may use them.
  */
 export class DoubleBuffer {
   readonly #stream: Readable;
@@ -47,6 +44,8 @@ export class DoubleBuffer {
   constructor(stream: Readable, onData = (): void => undefined) {
     this.#stream = stream;
     stream.on('data', (part: Uint8Array) => {
+      const neededBytes = this.#filledBytes + part.length;
+      if (neededBytes > this.#filling.length) this.#filling = Buffer.concat([this.#filling], neededBytes);
       this.#filling.set(part, this.#filledBytes);
       this.#filledBytes += part.length;
       releaseBuffer(part);

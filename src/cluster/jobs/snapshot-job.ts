@@ -160,16 +160,38 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
   }
 }
 
-/** Reports how much of the snapshot an upload has read. The total is only known once the snapshot is verified. */
+/**
+ * Reports how much of the snapshot an upload has sent. The total is only known once the snapshot is verified.
+ * An upload in parts reads ahead for its checksums, and sends the bytes when it reads them again as ranges.
+ */
 function withProgress(snapshot: ReceivedSnapshot, onProgress: OnProgress): ReceivedSnapshot {
   let total: number | undefined;
   const setTotal = ({ manifest }: ManifestFile) => {
     total = manifest.stored_bytes;
   };
   snapshot.manifest().then(setTotal, () => undefined);
+  // This is keyed by the start of each range, so that a retry replaces the earlier count.
+  const bytesByRange = new Map<number, number>();
+  let rangeBytes = 0;
+  const { file } = snapshot;
   return {
     ...snapshot,
-    read: (signal) => countBytes(snapshot.read(signal), (bytes) => onProgress(bytes, total)),
+    read(signal) {
+      bytesByRange.clear();
+      rangeBytes = 0;
+      return countBytes(snapshot.read(signal), (bytes) => {
+        if (bytesByRange.size === 0) onProgress(bytes, total);
+      });
+    },
+    file: file && {
+      ...file,
+      range: (start, end, signal) =>
+        countBytes(file.range(start, end, signal), (bytes) => {
+          rangeBytes += bytes - (bytesByRange.get(start) ?? 0);
+          bytesByRange.set(start, bytes);
+          onProgress(rangeBytes, total);
+        }),
+    },
   };
 }
 

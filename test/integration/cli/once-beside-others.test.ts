@@ -5,6 +5,8 @@ import { globSync } from 'node:fs';
 import { readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { run } from '../../../src/cli/run.ts';
+import { FakeHost } from '../../support/fakes/fake-host.ts';
 import {
   type CliFixture,
   createCliFixture,
@@ -269,6 +271,26 @@ it('--once waits for another --once, so that both are in the saved state', async
   for (const { ended } of [first, second]) expect((await ended).code).toBe(0);
   const saved = JSON.parse(await readFile(stateFilesIn(fixture)[0]!, 'utf8'));
   expect(saved.state.jobs.snapshot).toMatchObject({ total: 2, total_failures: 0 });
+});
+
+it('says on a terminal why it continues after Ctrl-C, and clears its progress when it stops', async () => {
+  const vault = await startFakeLeader();
+  const fixture = await createCliFixture({ settings: { addr: vault.address } });
+  const { asked } = vault.hold(SNAPSHOT_PATH);
+  const host = new FakeHost({ argv: ['snapshot', '--config', fixture.config], isStderrTerminal: true });
+  const ended = run(host);
+  const untilProgressShows = () => until('the progress', async () => /so far: [^\r\n]+$/.test(host.stderr));
+  await asked;
+
+  await untilProgressShows();
+  host.send('SIGINT');
+  await untilProgressShows();
+  host.send('SIGINT');
+  expect(await ended).toBe(143);
+  const visibleLines = host.stderr.split('\n').map((line) => line.split('\r\u001b[K').at(-1));
+  expect(visibleLines[0]).toBe('stopping after any snapshot in progress. Press Ctrl-C again to abort it');
+  expect(visibleLines.join('\n')).not.toContain('so far');
+  expect(host.stderr).toContain('stopped by SIGINT');
 });
 
 it('watch --once leaves the files of a running watcher alone', async () => {

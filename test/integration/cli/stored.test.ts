@@ -3,11 +3,9 @@
 
 import { readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { describe, expect, it, vi } from 'vitest';
-import { run } from '../../../src/cli/run.ts';
+import { describe, expect, it } from 'vitest';
 import type { Manifest } from '../../../src/snapshot/manifest.ts';
 import { formatPublicKey, Signatures } from '../../../src/snapshot/signature.ts';
-import { FakeHost } from '../../support/fakes/fake-host.ts';
 import {
   type CliFixture,
   createCliFixture,
@@ -21,7 +19,6 @@ import {
 import { createKeyPair } from '../../support/fixtures/signing-keys.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { sha256Hex } from '../../support/helpers/sha256.ts';
-import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 
 /** Returns one string for each row, with the values of these columns separated by spaces. */
@@ -151,23 +148,6 @@ describe('verify', () => {
     expect(normalizeOutput(file.stdout, fixture)).toMatch(
       /^file +HOME\/a\/SNAPSHOT-2h.snap\nresult +intact, but without a manifest\n/,
     );
-  });
-
-  it('clears the progress bar when it is stopped', async () => {
-    const fixture = await createCliFixture();
-    await fixture.put(0, { archive: { padStateTo: 1_000_000 } });
-    // Make two seconds pass with each reading of the clock, so that the progress bar appears.
-    let nowMs = 0;
-    vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 2_000));
-    onTestFinished(() => void vi.restoreAllMocks());
-    const host = new FakeHost({ argv: ['verify', '--config', fixture.config], isStderrTerminal: true });
-    const { err } = host;
-    const stopAtBar = (text: string) => {
-      err(text);
-      if (text.includes('%')) host.send('SIGINT');
-    };
-    await run(Object.assign(host, { err: stopAtBar }));
-    expect(host.stderr.split('\r').at(-1)).toMatch(/^\S+ stopped by SIGINT/);
   });
 
   it.each([

@@ -37,11 +37,11 @@ interface GcsUpload extends PutOptions {
 }
 
 /** What Google has received so far. `generation` identifies the new object. */
-type Progress =
+type Received =
   | { readonly isComplete: false; readonly bytes: number }
   | { readonly isComplete: true; readonly generation: string | undefined };
 
-type AskSession = (request: SessionRequest) => Promise<Progress>;
+type AskSession = (request: SessionRequest) => Promise<Received>;
 
 export async function uploadToGcs(bucket: GcsBucket, upload: GcsUpload, signal: AbortSignal) {
   const { source, file, checksum } = upload;
@@ -77,11 +77,11 @@ async function openSession(bucket: GcsBucket, upload: GcsUpload, signal: AbortSi
 }
 
 /** Sends a part. After an interruption, this asks Google how much has arrived, and sends the rest. */
-async function sendPart(part: Part, ask: AskSession, signal: AbortSignal): Promise<Progress> {
+async function sendPart(part: Part, ask: AskSession, signal: AbortSignal): Promise<Received> {
   const end = part.offset + part.length;
   for (let resumes = 0; ; resumes++) {
     try {
-      let progress: Progress = { isComplete: false, bytes: part.offset };
+      let progress: Received = { isComplete: false, bytes: part.offset };
       if (resumes > 0) progress = await ask({ headers: { 'content-range': 'bytes */*' }, body: '' });
       if (!progress.isComplete && progress.bytes >= part.offset && (progress.bytes < end || part.isLast))
         progress = await ask(requestFor(part, progress.bytes));
@@ -122,7 +122,7 @@ async function askSession(
   session: string,
   request: SessionRequest,
   signal: AbortSignal,
-): Promise<Progress> {
+): Promise<Received> {
   const { status, headers, text } = await bucket.sendToSession(session, request, signal);
   if (status === INCOMPLETE_STATUS) {
     const lastByte = /^bytes=0-(\d+)$/.exec(headers.range ?? '')?.[1];

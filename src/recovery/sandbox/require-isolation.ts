@@ -6,12 +6,16 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { NEVER_ABORTED, timedOut, withTimeout } from '../../base/async/timeout.ts';
 import { fieldOf } from '../../base/fields.ts';
+import { poll, systemClock } from '../../base/time/clock.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { HostPort } from './isolation.ts';
 
 const LOOPBACK_HOST = /^(127(\.\d+){3}$|0\.0\.0\.0$|::1?$|localhost$)/;
 /** After this time, an address counts as blocked, because a firewall can drop packets without a response. */
 const CONNECT_TIMEOUT_MS = 10_000;
+/** Kubernetes can start a pod before its network plugin has applied the pod's network policy. */
+const POLICY_DELAY_MS = 10_000;
+const RETRY_MS = 1_000;
 
 export interface ForbiddenAddresses {
   readonly addresses: readonly HostPort[];
@@ -23,7 +27,12 @@ export interface ForbiddenAddresses {
  * Throws unless the server on `serverHost` is provably isolated: no forbidden address may be reachable, and
  * at least one address outside the cluster must be blocked.
  */
-export async function requireIsolation(serverHost: string, forbidden: ForbiddenAddresses): Promise<void> {
+export async function requireIsolation(
+  serverHost: string,
+  forbidden: ForbiddenAddresses,
+  signal: AbortSignal,
+  { clock = systemClock, tryAddress = tryConnect } = {},
+): Promise<void> {
   if (!LOOPBACK_HOST.test(serverHost))
     throw new SnapshotError('refused', `drill.server: ${serverHost} might have access to another network`, {
       advice: 'start the server in the network of this command, and use 127.0.0.1',
@@ -31,16 +40,21 @@ export async function requireIsolation(serverHost: string, forbidden: ForbiddenA
 
   // Loopback addresses are not tried, because in an isolated network, they lead to the server itself.
   const remoteAddresses = forbidden.addresses.filter(({ host }) => !LOOPBACK_HOST.test(host));
-  const attempts = await Promise.all(
-    remoteAddresses.map(async (address) => ({
-      ...address,
-      outcome: await tryConnect(address, CONNECT_TIMEOUT_MS),
-    })),
-  );
+  const tryAll = () =>
+    Promise.all(
+      remoteAddresses.map(async (address) => ({
+        ...address,
+        outcome: await tryAddress(address, CONNECT_TIMEOUT_MS),
+      })),
+    );
+  const tryUnlessReached = async () => {
+    const attempts = await tryAll();
+    return attempts.some(isReached) ? undefined : attempts;
+  };
+  const options = { clock, everyMs: RETRY_MS, timeoutMs: POLICY_DELAY_MS };
+  const attempts = (await poll(tryUnlessReached, options, signal)) ?? (await tryAll());
 
-  const reached = attempts
-    .filter(({ outcome }) => outcome === 'open' || outcome === 'refused')
-    .map(({ host, port }) => `${host}:${port}`);
+  const reached = attempts.filter(isReached).map(({ host, port }) => `${host}:${port}`);
   if (reached.length > 0)
     throw new SnapshotError('refused', `drill.server: can reach ${reached.join(', ')}`, {
       advice: 'block its network access: a copy of the cluster would revoke leases that are still in use',
@@ -60,6 +74,10 @@ export async function requireIsolation(serverHost: string, forbidden: ForbiddenA
  * resolve, which proves nothing. `blocked` is any other failure, including a timeout.
  */
 type ConnectOutcome = 'open' | 'refused' | 'unresolved' | 'blocked';
+
+function isReached({ outcome }: { readonly outcome: ConnectOutcome }): boolean {
+  return outcome === 'open' || outcome === 'refused';
+}
 
 export async function tryConnect(address: HostPort, timeoutMs: number): Promise<ConnectOutcome> {
   const socket = connect(address);

@@ -253,6 +253,7 @@ async function withExternalServer<Result>(
     await requireIsolation(
       connection.endpoint.host,
       findForbiddenAddresses(recovery, servers, allowedAddresses),
+      signal,
     );
     await awaitEmptyServer(
       server,

@@ -86,26 +86,21 @@ export class VaultNode {
   }
 
   async init(shares: number, threshold: number): Promise<void> {
-    const { status, json, text } = await this.request('PUT', 'sys/init', {
-      secret_shares: shares,
-      secret_threshold: threshold,
-    });
+    await this.#initialize({ secret_shares: shares, secret_threshold: threshold }, 'keys_base64', threshold);
+  }
+
+  async #initialize(body: object, keysField: string, threshold: number): Promise<void> {
+    const { status, json, text } = await this.request('PUT', 'sys/init', body);
     if (status !== 200) throw new Error(`init: ${status} ${text}`);
     this.rootToken = json.root_token as string;
-    this.keys = json.keys_base64 as string[];
+    this.keys = json[keysField] as string[];
     this.threshold = threshold;
   }
 
   /** Initializes a node with auto-unseal, and waits until it is ready. Its `keys` are the recovery keys. */
   async initWithKms(shares: number, threshold: number): Promise<void> {
-    const { status, json, text } = await this.request('PUT', 'sys/init', {
-      recovery_shares: shares,
-      recovery_threshold: threshold,
-    });
-    if (status !== 200) throw new Error(`init: ${status} ${text}`);
-    this.rootToken = json.root_token as string;
-    this.keys = json.recovery_keys_base64 as string[];
-    this.threshold = threshold;
+    const body = { recovery_shares: shares, recovery_threshold: threshold };
+    await this.#initialize(body, 'recovery_keys_base64', threshold);
     await this.until(`${this.settings.nodeId} to serve`, () => this.#isServing());
   }
 

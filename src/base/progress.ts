@@ -148,7 +148,7 @@ class Step {
   }
 }
 
-/** For the daemon, which nobody watches. */
+/** Runs each step without showing it. The daemon uses this, because no operator is waiting for its output. */
 export const NO_PROGRESS: Pick<Progress, 'track' | 'start'> = {
   track: (_name, work) => work(() => undefined),
   start: () => ({ onProgress: () => undefined, end: () => undefined }),

@@ -7,7 +7,7 @@
 // 3. the variables in its `env_file`, and
 // 4. only for the main file, the variables of the process.
 //
-// So the variables of the process count as part of the main file, and a cluster's own keys override them.
+// The environment variables of the process belong to the main file's layer, so a cluster's keys override them.
 
 import { lstat } from 'node:fs/promises';
 import { dirname, join, parse, resolve } from 'node:path';
@@ -91,7 +91,7 @@ export async function addLayer(
   const explicitFiles = explicitPath ? await readEnvironmentFile(explicitPath, true, options) : [];
   explicitFiles.forEach(rejectIncludes);
 
-  // Now that all sources are known, apply them in the order above.
+  // A later source overrides an earlier one, and each of them overrides the keys in the file.
   const sources = [...optionalFiles, ...explicitFiles, processSource];
   return {
     entries: applySources(fileEntries, sources, options),

@@ -10,6 +10,7 @@ import { STARTED_BY_DAEMON_VARIABLE } from '../../base/users/trusted-file.ts';
 import type { Job } from '../../cluster/jobs/job.ts';
 import { latestDrill } from '../../cluster/state/cluster-state.ts';
 import { advise, cli, SnapshotError, throwIfAborted } from '../../errors.ts';
+import { chooseErrorToReport } from './stale-data.ts';
 
 interface DrillJobOptions {
   readonly rule: ScheduleRule;
@@ -75,6 +76,5 @@ function findWorstError(output: string): SnapshotError | undefined {
   const errors: SnapshotError[] = [];
   for (const { code, message, fix, stack } of result.problems)
     if (code) errors.push(new SnapshotError(code, message, { advice: fix, trace: stack }));
-  // The alert about stale data ends with the next snapshot, so it must not hide another error.
-  return errors.find(({ code }) => code !== 'stale') ?? errors[0];
+  return chooseErrorToReport(errors);
 }

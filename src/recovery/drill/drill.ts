@@ -22,7 +22,7 @@ import { type ChoiceRules, type Snapshot, withSnapshot } from '../select/choose.
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';
-import { type AgeLimit, findStaleData } from './stale-data.ts';
+import { type AgeLimit, chooseErrorToReport, findStaleData } from './stale-data.ts';
 
 export interface DrillOptions extends SnapshotSelector {
   /**
@@ -261,8 +261,7 @@ function findWorstError({ snapshot, damagedCopies, problems }: DrillProgress): S
   // an outage of another destination, which would hide the damage.
   const damage = snapshot ? undefined : damagedCopies[0];
   const errors = problems.filter(({ code }) => code);
-  // The alert about stale data ends with the next snapshot, so it must not hide another error.
-  const worst = damage ?? errors.find(({ code }) => code !== 'stale') ?? errors[0];
+  const worst = damage ?? chooseErrorToReport(errors);
   return worst?.code && new SnapshotError(worst.code, worst.message);
 }
 

@@ -33,3 +33,13 @@ export function findStaleData(writtenAt: Date, limit: AgeLimit, now: Date): Snap
       `copy "frequency" (default: 1h) from the daemon's configuration, or set "drill.max_age"`,
   });
 }
+
+/**
+ * Returns the first error, but stale data only if there is no other. The alert about stale data ends with the
+ * next snapshot, so it must not hide another error.
+ */
+export function chooseErrorToReport<Failure extends { readonly code?: string | undefined }>(
+  errors: readonly Failure[],
+): Failure | undefined {
+  return errors.find(({ code }) => code !== 'stale') ?? errors[0];
+}

@@ -13,7 +13,7 @@ export interface SealContext {
 }
 
 export interface SealDefinition {
-  /** For each setting of the stanza, the environment variables that can supply it. The first one wins. */
+  /** Maps each setting of the `seal` stanza to the environment variables that can supply it, best first. */
   readonly variables: Readonly<Record<string, readonly string[]>>;
   prepare(settings: SealSettings, context: SealContext): Promise<PreparedSeal>;
 }
@@ -23,7 +23,7 @@ export interface PreparedSeal {
   readonly settings: SealSettings;
   /** The URL of the KMS, or undefined if the stanza does not show it. */
   readonly url: string | undefined;
-  /** It is undefined if the server finds its credentials in the stanza. */
+  /** Supplies the server's credentials for the KMS. There is none if the `seal` stanza contains them. */
   readonly identity?: CloudIdentity;
 }
 
@@ -43,7 +43,7 @@ export interface CloudIdentity {
 }
 
 export interface TemporaryCredentials {
-  /** It is undefined if the credentials come from the environment, which does not say when they expire. */
+  /** When the credentials expire. That is unknown if they come from environment variables. */
   readonly expiresAt: Date | undefined;
   /** Returns the JSON that the server's SDK expects. It contains the secret. */
   reveal(): object;

@@ -28,5 +28,5 @@ body:
     attributes:
       label: Versions
       description: Of vault-snapshotd, of Vault or OpenBao, and of the operating system
-      placeholder: vault-snapshotd 2.0.0, OpenBao 2.7.2, Debian 13
+      placeholder: vault-snapshotd 2.1.0, OpenBao 2.7.2, Debian 13
     validations: { required: true }

@@ -3,8 +3,8 @@ apiVersion: v2
 name: vault-snapshotd
 description: Verified raft snapshots of HashiCorp Vault and OpenBao
 type: application
-version: 2.0.0
-appVersion: 2.0.0
+version: 2.1.0
+appVersion: 2.1.0
 kubeVersion: '>=1.25.0-0'
 keywords: [vault, openbao, backup, snapshot, restore, raft, disaster-recovery, secrets]
 maintainers:

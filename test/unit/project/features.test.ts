@@ -121,7 +121,9 @@ function readCapabilities(): readonly Capability[] {
     const [area = '', ...lines] = section.split('\n');
     const [_header, _separator, ...rows] = lines.filter((line) => line.startsWith('|'));
     return rows.map((row) => {
-      const [name = '', page = '', tests = ''] = row.slice(2, -2).split(' | ');
+      const [capability = '', page = '', tests = ''] = row.slice(2, -2).split(' | ');
+      // A note, such as "Experimental", can follow the name on a second line.
+      const [name = ''] = capability.split('<br>');
       return { area, name, page, tests: tests.split('<br>') };
     });
   });

@@ -125,7 +125,7 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
   });
 
   itConcurrent(
-    "is reported as soon as production's daemon starts, long before its next snapshot",
+    "is reported as soon as production's daemon starts, long before its next snapshot, and by --once",
     async () => {
       const { productionHost: host } = await runClone('staging-0');
 
@@ -133,6 +133,8 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
 
       await host.untilStatus('the clone', ({ problems }) => topicsOf(problems).includes('clone'));
       await stopDaemon(daemon);
+
+      expect(await host.run('--once')).toMatchObject({ code: 0, problems: [{ topic: 'clone' }] });
     },
   );
 });

@@ -15,11 +15,21 @@ export function renderReliabilityPage(
   const results = POSSIBLE_EXPERIMENTS.flatMap(({ id }) => verdicts.get(id) ?? []);
   const checked = results.map(({ checked }) => checked).reduce((sum, count) => sum + count, 0);
   const passed = results.filter(({ failures }) => failures.length === 0).length;
-  return `# Fault injection
+  return `# Reliability
 
-\`npm run faults\` breaks the real program at each step of a run, with a directory, S3, Azure and a simulated Google
-Cloud Storage. It then [checks](../test/endurance/faults/experiments.ts) that only complete snapshots are visible, that
-no good one was lost, that the failure was reported, and that the next run succeeds.
+This page shows what happens to your snapshots when something breaks, and how we've tested that. Each result names the
+version that it's from. None is from production or from a real cloud.
+
+## Fault injection
+
+\`npm run faults\` breaks the real program at each step of a run, from the download to retention. The destinations are a
+directory, S3 on SeaweedFS, Azure's emulator and a simulated Google Cloud Storage. SFTP, FTPS and restic aren't covered.
+After each fault, it [checks](../test/endurance/faults/experiments.ts) that:
+
+- only complete snapshots are visible
+- no good snapshot was deleted before a new one replaced it
+- a failed run is reported, unless the program was killed
+- the next run succeeds
 
 ${date}: **${passed} of ${POSSIBLE_EXPERIMENTS.length} experiments passed on the first attempt, with ${checked} checks.**
 ${Object.entries(versions)

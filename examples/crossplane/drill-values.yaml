@@ -16,13 +16,13 @@ extraSecretEnvironmentVars:
   - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET, secretName: vault-snapshots-bucket, secretKey: id }
   - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_REGION, secretName: vault-snapshots-bucket, secretKey: region }
 config:
+  # Keep this the same as in values.yaml. The drill fails if a snapshot has been overdue for a day.
+  frequency: 1h
   aws_storage:
     s3_key_prefix: vault/prod
   drill:
     # The drill must not reach this database. That proves that the network policy is enforced.
     probe: ['db.example.com:5432']
-    # The drill fails if the data is older. Lower it if you take more than one snapshot a week.
-    max_age: 8d
 networkPolicy:
   egress:
     # Only allow the VPC endpoints of S3, STS and KMS. Otherwise, the restored server could revoke real leases.

@@ -1,6 +1,7 @@
 # The environment "prod" runs the daemon, a weekly drill, and a watcher in another Kubernetes cluster.
 # Change the contexts, the bucket, the roles, and the image and the network of the drill.
 kubeContext: production
+# The drill uses this, too: it fails if a snapshot has been overdue for a day.
 frequency: 1h
 retain: { within: 14d, daily: 30, monthly: 6 }
 aws_storage: { s3_bucket: acme-vault-snapshots, s3_region: eu-central-1, s3_key_prefix: vault/prod }
@@ -13,8 +14,6 @@ drill:
   serverImage: hashicorp/vault:1.21
   # The drill must not reach this database. That proves that the network policy is enforced.
   probe: ['db.example.com:5432']
-  # The drill fails if the data is older. Lower it if you take more than one snapshot a week.
-  max_age: 8d
   # Only allow the VPC endpoints of S3 and STS. Otherwise, the restored server could revoke real leases.
   endpointSubnet: 10.0.40.0/24
   # A drill needs five times the size of the snapshot.

@@ -238,7 +238,7 @@ export const GENERAL_KEYS = {
     paths: defineKey('texts', 'Paths that must be readable, such as `secret/data/team/app`.'),
     max_age: defineKey(
       'duration',
-      'A drill fails if the data in the latest snapshot is older, such as `8d`. ' +
+      'A drill fails if the data in the latest snapshot is older than this, such as `3h`. ' +
         'Default: when the next snapshot has been overdue for a day, according to `frequency`.',
     ),
   },

@@ -9,7 +9,6 @@ import { helmBinary } from '../../support/servers/hosts/helm.ts';
 import { HELMFILE, serverBinary } from '../../support/servers/install/binaries.ts';
 import { EXAMPLES, loadRenderedConfiguration, parseDocuments, type RenderedObject } from './examples.ts';
 
-const DAY_MS = 86_400_000;
 const DEV = { cluster: 'dev', bucket: 'acme-dev-vault-snapshots', account: '444455556666' };
 const PROD = { cluster: 'prod', bucket: 'acme-vault-snapshots', account: '111122223333' };
 const RELEASES = [
@@ -20,7 +19,7 @@ const RELEASES = [
     name: 'vault-snapshotd-drill',
     kubeContext: 'production',
     workload: 'CronJob',
-    drill: { max_age: 8 * DAY_MS },
+    drill: { probe: ['db.example.com:5432'], max_age: undefined },
   },
   { ...PROD, name: 'vault-snapshotd-watch', kubeContext: 'monitoring', workload: 'Deployment' },
 ];

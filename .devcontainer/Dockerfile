@@ -1,4 +1,4 @@
-# The same Debian, and the same packages, as in scripts/plain-machine.sh.
+# Uses the same Debian release and packages as scripts/plain-machine.sh.
 FROM debian:trixie
 RUN apt-get update -qq && \
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \

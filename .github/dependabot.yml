@@ -1,4 +1,4 @@
-# One pull request a week for each kind of dependency. Major versions come alone, because they need a look.
+# Updates are grouped into one pull request per ecosystem. Major npm and pip updates get their own, for a closer review.
 version: 2
 updates:
   - package-ecosystem: npm

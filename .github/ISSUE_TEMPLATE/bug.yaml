@@ -1,11 +1,11 @@
-name: Something does not work
+name: Bug report
 description: A wrong result, an unclear message, or a command in the documentation that fails
 labels: [bug]
 body:
   - type: markdown
     attributes:
       value: |
-        **Can a snapshot or a secret be lost or leaked?** Report it privately: see "Security" above, not here.
+        **Could this bug lose or leak a snapshot or a secret?** Do not report it here. Report it privately, as SECURITY.md describes.
         Never paste a token, an unseal key or a snapshot.
   - type: textarea
     id: problem
@@ -16,7 +16,7 @@ body:
     id: log
     attributes:
       label: The log, or the output of the command
-      description: For the service, `journalctl -u vault-snapshotd --since -1h --no-pager`.
+      description: For the systemd service, run `journalctl -u vault-snapshotd --since -1h --no-pager`.
       render: text
   - type: textarea
     id: check
@@ -27,6 +27,6 @@ body:
     id: versions
     attributes:
       label: Versions
-      description: Of vault-snapshotd, of Vault or OpenBao, and of the operating system
+      description: Your versions of vault-snapshotd, Vault or OpenBao, and the operating system
       placeholder: vault-snapshotd 2.1.0, OpenBao 2.7.2, Debian 13
     validations: { required: true }

@@ -1,4 +1,4 @@
-name: An idea
+name: Feature request
 description: Something that vault-snapshotd cannot do yet
 labels: [enhancement]
 body:
@@ -6,7 +6,7 @@ body:
     id: task
     attributes:
       label: What do you want to achieve?
-      description: Describe the task, not only the option that you miss.
+      description: Describe the task, not just the option that you want.
     validations: { required: true }
   - type: textarea
     id: today

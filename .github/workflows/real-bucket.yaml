@@ -1,4 +1,4 @@
-# Runs the storage contract against a bucket of yours: see CONTRIBUTING.md#test-a-real-bucket.
+# Runs the storage contract tests against your own bucket: see CONTRIBUTING.md#test-a-real-bucket.
 name: Real bucket
 on:
   workflow_dispatch:
@@ -21,7 +21,7 @@ jobs:
   contract:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    # It has the secrets, and can require an approval or a certain branch.
+    # This environment holds the secrets. It can require an approval, or be limited to certain branches.
     environment: real-bucket
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
@@ -47,5 +47,5 @@ jobs:
           fi
           options=(--endpoint "$ENDPOINT")
           if [ "$CAN_OVERWRITE" = true ]; then options+=(--can-overwrite); fi
-          # With exec, the command gets the signal of a canceled run, and cleans up.
+          # With exec, the command receives the signal if the run is canceled, so it can clean up.
           exec npm run test:bucket -- "$BUCKET" "${options[@]}"

@@ -1,4 +1,4 @@
-# Publishes the documentation on GitHub Pages. Choose "GitHub Actions" as the source in the settings of the repository.
+# Publishes the documentation on GitHub Pages. Choose "GitHub Actions" as the source in the repository settings.
 name: Documentation
 on:
   push: { branches: [main] }
@@ -15,7 +15,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with: { persist-credentials: false }
-      # A site of a project is in a folder with the name of the repository.
+      # GitHub Pages serves a project site under /REPOSITORY/.
       - run: npm run site -- --base "/${GITHUB_REPOSITORY#*/}/"
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with: { path: docs/.vitepress/dist }

@@ -1,26 +1,27 @@
 # deployment: one daemon for the whole cluster.
 # cronjob: a job for each snapshot, without a daemon.
-# sidecar: only the configuration. The chart prints how to run the daemon next to each node.
+# sidecar: installs only the configuration. The chart's notes show how to run the daemon next to each node.
 # watch: monitors snapshots from another Kubernetes cluster (docs/watch.md).
 # drill: tests a restore in an isolated server (docs/drill.md).
 mode: deployment
 
-# Replace the name of the chart, or the whole name of all objects.
+# Override the chart name, or the full name of the resources.
 nameOverride: ''
 fullnameOverride: ''
-# For all objects.
+# Labels to add to every resource.
 commonLabels: {}
 
 image:
-  # Where you have pushed the image. docs/kubernetes.md shows how to build it.
+  # The repository that you pushed the image to. docs/kubernetes.md shows how to build it.
   repository: ''
-  # Default: the version of the chart.
+  # Default: the chart's appVersion.
   tag: ''
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# See docs/config.md. At least one destination is required. By default, the daemon uses http://vault-active:8200, or as a sidecar, the
-# node in its pod. It logs in with Kubernetes auth and the role vault-snapshotd.
+# The daemon's configuration (docs/config.md). At least one destination is required. By default, the daemon connects to
+# http://vault-active:8200, and a sidecar connects to the node in its pod. Both log in with the Kubernetes auth method
+# and the role vault-snapshotd.
 config: {}
 
 cronjob:
@@ -28,27 +29,27 @@ cronjob:
   schedule: ''
   timeZone: Etc/UTC
 
-# A container beside each node that fills a new, empty cluster from the latest snapshot (docs/kubernetes.md). The chart prints
-# how to add it to the Vault or OpenBao chart.
+# A sidecar for each node that bootstraps an empty cluster from the latest snapshot (docs/kubernetes.md). The chart's
+# notes show how to add it to the Vault or OpenBao chart.
 bootstrap:
   enabled: false
   # The URLs of all nodes, such as http://vault-0.vault-internal:8200. The first one creates the cluster.
   peers: []
 
-# For the mode drill.
+# Only used with `mode: drill`.
 drill:
-  # The image of your servers, such as hashicorp/vault:1.21 or openbao/openbao:2.7, and the binary in it.
+  # The image that your servers run, such as hashicorp/vault:1.21 or openbao/openbao:2.7, and the path of its binary.
   serverImage: ''
   serverProgram: /bin/vault
   # The `seal` stanza of your servers, if they use auto-unseal.
   seal: ''
-  # Where the audit devices of the cluster write. The isolated server has empty directories there.
+  # The directories that your audit devices write to. The isolated server gets an emptyDir at each path.
   auditDirs: [/vault/audit, /openbao/audit, /var/log]
 
 serviceAccount:
   create: true
   name: ''
-  # For the identity of a cloud, such as eks.amazonaws.com/role-arn.
+  # Annotations for a cloud identity, such as eks.amazonaws.com/role-arn.
   annotations: {}
 
 podAnnotations: {}
@@ -67,20 +68,20 @@ securityContext:
     readOnlyRootFilesystem: true
     capabilities: { drop: [ALL] }
 
-# What the daemon remembers, and its temporary copies of snapshots. `helm uninstall` leaves the volume.
+# The volume for the daemon's state and its temporary copies of snapshots. `helm uninstall` keeps it.
 persistence:
-  # false: use an emptyDir. Then each new pod has to read the facts about all snapshots again.
+  # If false, the pod uses an emptyDir, and each new pod has to read all manifests again.
   enabled: true
   # Use this PersistentVolumeClaim instead of creating one.
   existingClaim: ''
   # Default: the default storage class of the cluster.
   storageClass: ''
-  # Enough for several snapshots. Also limits an emptyDir.
+  # Leave room for several snapshots. This is also the size limit of the emptyDir.
   size: 10Gi
 
-# Name and value, like in the charts of Vault and OpenBao. A list or an object becomes JSON.
+# A map of names to values, as in the Vault and OpenBao charts. Lists and objects are encoded as JSON.
 extraEnvironmentVars: {}
-# Each with envName, secretName and secretKey. Any key of `config` can come from a Secret, for example the bucket:
+# Each entry has envName, secretName and secretKey. Any key of `config` can come from a Secret, for example the bucket:
 # - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET, secretName: bucket, secretKey: name }
 extraSecretEnvironmentVars: []
 extraVolumes: []
@@ -94,7 +95,7 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 
-# For the Prometheus operator. As a sidecar, the daemon gets a PodMonitor.
+# These require the Prometheus Operator. In sidecar mode, the chart creates a PodMonitor instead of a ServiceMonitor.
 serviceMonitor:
   enabled: false
   interval: 60s
@@ -103,10 +104,10 @@ prometheusRule:
   enabled: false
   labels: {}
 
-# Allows only connections to DNS, to these addresses and, for metrics, from these pods.
+# Limits egress to DNS and the rules in `egress`, and ingress to the metrics port. Always enabled in drill mode.
 networkPolicy:
   enabled: false
-  # Rules as in a NetworkPolicy: Vault and the destinations.
+  # NetworkPolicy egress rules. Allow the destinations and, for the daemon, Vault.
   egress: []
-  # Which pods can read the metrics, as in a NetworkPolicy. Default: all.
+  # NetworkPolicy peers that can scrape the metrics. Default: all.
   from: []

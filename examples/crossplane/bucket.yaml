@@ -35,7 +35,7 @@ spec:
     region: eu-central-1
     bucketRef: { name: acme-vault-snapshots }
     rule:
-      # COMPLIANCE: not even an administrator can remove the lock.
+      # In COMPLIANCE mode, not even an administrator can remove the lock.
       defaultRetention: { mode: GOVERNANCE, days: 14 }
 ---
 apiVersion: s3.aws.m.upbound.io/v1beta1

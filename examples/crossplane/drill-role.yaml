@@ -1,5 +1,5 @@
-# The role of drills on EKS, with IRSA. It cannot add, replace or delete snapshots.
-# Change the account, the region, the OIDC provider of the cluster, the bucket, and the key of the seal.
+# The IAM role for drills on EKS, with IRSA. It cannot add, replace or delete snapshots.
+# Change the account, the region, the cluster's OIDC provider, the bucket, and the auto-unseal key.
 apiVersion: iam.aws.m.upbound.io/v1beta1
 kind: Role
 metadata:
@@ -27,7 +27,7 @@ spec:
         ]
       }
 ---
-# These are the permissions of docs/policies/s3-read-only.json, the records of drills, and the bucket's key.
+# These are the permissions in docs/policies/s3-read-only.json, plus storing drill records and using the bucket's key.
 apiVersion: iam.aws.m.upbound.io/v1beta1
 kind: RolePolicy
 metadata:
@@ -72,7 +72,8 @@ spec:
         ]
       }
 ---
-# With auto-unseal, a drill needs the key of Vault's seal, so this role can read every secret. Otherwise, remove this.
+# With auto-unseal, a drill needs Vault's KMS key, which lets this role decrypt every secret. Without auto-unseal,
+# remove this policy.
 apiVersion: iam.aws.m.upbound.io/v1beta1
 kind: RolePolicy
 metadata:

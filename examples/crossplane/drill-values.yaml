@@ -1,4 +1,4 @@
-# Values for the release "vault-snapshotd-drill", which tests a restore every week with the role of drill-role.yaml.
+# Values for the release "vault-snapshotd-drill", which tests a restore every week with the role in drill-role.yaml.
 # Change the images, the account, the seal, the database and the subnet.
 mode: drill
 image: { repository: registry.example.com/vault-snapshotd }
@@ -25,8 +25,8 @@ config:
     probe: ['db.example.com:5432']
 networkPolicy:
   egress:
-    # Only allow the VPC endpoints of S3, STS and KMS. Otherwise, the restored server could revoke real leases.
+    # Only allow the VPC endpoints for S3, STS and KMS. Otherwise, the restored server could revoke real leases.
     - to: [{ ipBlock: { cidr: 10.0.40.0/24 } }]
       ports: [{ port: 443 }]
-# A drill needs five times the size of the snapshot.
+# Set the memory limit to five times the size of the snapshot.
 resources: { limits: { memory: 5Gi } }

@@ -1,5 +1,5 @@
 # The KMS key that encrypts the bucket. Without it, no snapshot can be read, so its policy denies deleting and disabling it.
-# It is not the key of Vault's seal. Change the account and the region.
+# This is not Vault's auto-unseal key. Change the account and the region.
 apiVersion: kms.aws.m.upbound.io/v1beta1
 kind: Key
 metadata:

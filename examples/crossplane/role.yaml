@@ -1,4 +1,4 @@
-# The daemon's role on EKS, with IRSA. Change the account, the region, the OIDC provider of the cluster, and the bucket.
+# The daemon's role on EKS, with IRSA. Change the account, the region, the cluster's OIDC provider, and the bucket.
 apiVersion: iam.aws.m.upbound.io/v1beta1
 kind: Role
 metadata:
@@ -26,7 +26,7 @@ spec:
         ]
       }
 ---
-# These are the permissions of docs/policies/s3-daemon.json, and the bucket's key, which only works through S3.
+# These are the permissions in docs/policies/s3-daemon.json, plus using the bucket's key, but only through S3.
 apiVersion: iam.aws.m.upbound.io/v1beta1
 kind: RolePolicy
 metadata:

@@ -1,4 +1,5 @@
-# Values for the release "vault-snapshotd", with the bucket, the key and the role of this folder. Change the image and the account.
+# Values for the release "vault-snapshotd", using the bucket, key and role defined in this directory. Change the image
+# and the account.
 image: { repository: registry.example.com/vault-snapshotd }
 serviceAccount:
   annotations: { eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/vault-snapshotd }

@@ -1,5 +1,6 @@
-# A bucket that keeps each snapshot for 14 days, even if somebody with the identity of the daemon deletes it, the role of the
-# Vault hosts on EC2, and the policy and AppRole in Vault. Change the values in "locals". Also works with Terraform.
+# Creates a bucket, an IAM role for the Vault hosts on EC2, and the daemon's policy and AppRole in Vault. The bucket
+# keeps each snapshot for 14 days, even if an attacker with the daemon's role deletes it.
+# Change the values in "locals". This file also works with Terraform.
 terraform {
   required_providers {
     aws   = { source = "hashicorp/aws", version = "~> 6.0" }
@@ -11,7 +12,7 @@ locals {
   bucket = "acme-vault-snapshots"
   prefix = "vault/prod"
   region = "eu-central-1"
-  # Shorter than "retain" of the daemon, which cannot delete a locked snapshot.
+  # The daemon's "retain" must keep snapshots at least this long.
   lock_days = 14
 
   # docs/policies/s3-daemon.json
@@ -87,7 +88,7 @@ resource "aws_s3_bucket_versioning" "snapshots" {
 resource "aws_s3_bucket_object_lock_configuration" "snapshots" {
   bucket = aws_s3_bucket_versioning.snapshots.bucket
   rule {
-    # COMPLIANCE: not even an administrator can remove the lock.
+    # In COMPLIANCE mode, not even an administrator can remove the lock.
     default_retention {
       mode = "GOVERNANCE"
       days = local.lock_days
@@ -105,7 +106,7 @@ resource "aws_s3_bucket_lifecycle_configuration" "snapshots" {
       days_after_initiation = 7
     }
   }
-  # A delete only hides an object in a bucket with versions.
+  # In a versioned bucket, deleting a snapshot only hides it. This rule frees the space.
   rule {
     id     = "deleted"
     status = "Enabled"
@@ -127,7 +128,7 @@ resource "aws_s3_bucket_public_access_block" "snapshots" {
   restrict_public_buckets = true
 }
 
-# Add this profile to the Vault hosts. The daemon then needs no key.
+# Attach this instance profile to the Vault hosts, so that the daemon needs no access key.
 resource "aws_iam_instance_profile" "snapshots" {
   name = aws_iam_role.snapshots.name
   role = aws_iam_role.snapshots.name
@@ -165,7 +166,7 @@ resource "vault_policy" "snapshots" {
   END
 }
 
-# If it is already enabled: tofu import vault_auth_backend.approle approle
+# If AppRole is already enabled, import it: tofu import vault_auth_backend.approle approle
 resource "vault_auth_backend" "approle" {
   type = "approle"
 }
@@ -181,7 +182,7 @@ output "role_id" {
   value = vault_approle_auth_backend_role.snapshots.role_id
 }
 
-# Not created here, because the state would contain it.
+# Create the secret ID with this command, so that it stays out of the state file.
 output "create_secret_id" {
   value = "vault write -force -field=secret_id auth/approle/role/vault-snapshotd/secret-id"
 }

@@ -1,5 +1,5 @@
-# Copies the S3 key of the daemon from a secret store into the Secret that values.yaml mounts.
-# Change the name of the store and the path of the secret. Do not use the Vault whose snapshots you take.
+# Copies the daemon's S3 access key from a secret store into the Secret that values.yaml mounts.
+# Change the name of the store and the path of the secret. Do not use the Vault that you are backing up.
 apiVersion: external-secrets.io/v1
 kind: ExternalSecret
 metadata:

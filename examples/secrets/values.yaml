@@ -1,4 +1,5 @@
-# Values for the chart: mounts the Secret "vault-snapshotd-s3", and reads the S3 key from it. A new key needs no restart.
+# Values for the chart: mounts the Secret "vault-snapshotd-s3", and reads the S3 key from it. You can rotate the key
+# without a restart.
 # Change the image and the bucket.
 image: { repository: registry.example.com/vault-snapshotd }
 config:

@@ -17,7 +17,7 @@ app.kubernetes.io/name: {{ include "snapshotd.chartName" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
-{{/* Services and controllers ignore the pods of recoveries. */}}
+{{/* Recovery pods have their own labels, so that Services and controllers do not select them. */}}
 {{- define "snapshotd.recoverySelector" -}}
 app.kubernetes.io/name: {{ include "snapshotd.chartName" . }}-recovery
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -37,7 +37,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{ required "image.repository is missing: build the image, push it to your registry (docs/kubernetes.md), and set its name" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
-{{/* The port of the status page and metrics, and a probe. Its name must differ from the ports of Vault. */}}
+{{/* The status and metrics port, and the liveness probe. In a sidecar, the port name must not clash with Vault's. */}}
 {{- define "snapshotd.port" -}}
 ports: [{ name: snapshots, containerPort: 9217 }]
 livenessProbe:
@@ -57,14 +57,14 @@ livenessProbe:
 {{- end }}
 {{- end }}
 
-{{/* The name of the volume with the state. Drills remember nothing. */}}
+{{/* The name of the PersistentVolumeClaim for the state directory. Drills and sidecars have none. */}}
 {{- define "snapshotd.claim" -}}
 {{- if and .Values.persistence.enabled (has .Values.mode (list "deployment" "cronjob" "watch")) }}
 {{- .Values.persistence.existingClaim | default (include "snapshotd.name" .) }}
 {{- end }}
 {{- end }}
 
-{{/* The pod of the daemon, the watcher, the jobs and, with `isRecovery`, the recoveries. `args` is a list. */}}
+{{/* The pod template for the daemon, the watcher, the jobs and, with `isRecovery`, the recoveries. `args` is a list. */}}
 {{- define "snapshotd.pod" -}}
 {{- $root := .root -}}
 {{- $isRecovery := hasKey . "isRecovery" -}}
@@ -93,7 +93,7 @@ spec:
   {{- if eq .mode "drill" }}
   {{- if semverCompare "<1.29.0-0" $root.Capabilities.KubeVersion.Version }}{{ fail "mode drill needs Kubernetes 1.29 or newer: the temporary server is a sidecar" }}{{ end }}
   initContainers:
-    # An empty server for the snapshot. Kubernetes ends it when the command has finished.
+    # The empty server that the snapshot is restored into. Kubernetes stops it when the main container exits.
     - name: server
       restartPolicy: Always
       image: {{ required "drill.serverImage is missing: set it to the image of your servers, such as hashicorp/vault:1.21" .drill.serverImage }}
@@ -101,10 +101,10 @@ spec:
       env:
         - { name: HOME, value: /run/drill }
         - { name: TMPDIR, value: /run/drill }
-        # A lone server needs no autopilot, and a restore that interrupts it can hang.
+        # A single node does not need autopilot, and a restore that interrupts autopilot can hang.
         - { name: VAULT_RAFT_AUTOPILOT_DISABLE, value: '1' }
         - { name: BAO_RAFT_AUTOPILOT_DISABLE, value: '1' }
-        # Collecting garbage earlier saves memory during the restore.
+        # More frequent garbage collection saves memory during the restore.
         - { name: GOGC, value: '20' }
       securityContext: {{- toYaml .securityContext.container | nindent 8 }}
       resources: {{- toYaml .resources | nindent 8 }}
@@ -161,7 +161,7 @@ spec:
   {{- if .affinity }}
   affinity: {{- toYaml .affinity | nindent 4 }}
   {{- else if $isRecovery }}
-  # Most volumes can only be used on one node at a time.
+  # Prefer the daemon's node, because most volumes can only be attached to one node at a time.
   affinity:
     podAffinity:
       preferredDuringSchedulingIgnoredDuringExecution:

@@ -1,6 +1,6 @@
 {{- if has .Values.mode (list "deployment" "watch") }}
 {{- $ports := print (include "snapshotd.port" .) "\nreadinessProbe:\n  httpGet: { path: /-/healthy, port: snapshots }" }}
-{{- /* Not a StatefulSet: its pods stay on a node that has failed until somebody removes the node. */}}
+{{- /* This is not a StatefulSet, because that does not reschedule a pod from a failed node until the node is removed. */}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -8,7 +8,7 @@ metadata:
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
 spec:
   replicas: 1
-  # Otherwise a second daemon would run during an update.
+  # A rolling update would briefly run two daemons.
   strategy: { type: Recreate }
   selector:
     matchLabels: {{- include "snapshotd.selector" . | nindent 6 }}

@@ -19,13 +19,13 @@ metadata:
     {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   selector:
-    {{- /* The charts of Vault and OpenBao use this label. */}}
+    {{- /* The Vault and OpenBao charts put this label on their server pods. */}}
     matchLabels: {{- $isSidecar | ternary "component: server" (include "snapshotd.selector" .) | nindent 6 }}
   {{ $isSidecar | ternary "podMetricsEndpoints" "endpoints" }}:
     - port: {{ $isSidecar | ternary "snapshots" "http" }}
       interval: {{ .Values.serviceMonitor.interval }}
       relabelings:
-        # A new pod is the same daemon. Otherwise, the alert rules would miss the former one.
+        # Keep the instance label stable. Otherwise, the alert rules would report a replaced pod as down.
         - targetLabel: instance
           separator: /
           sourceLabels: [__meta_kubernetes_namespace, {{ $isSidecar | ternary "__meta_kubernetes_pod_name" "__meta_kubernetes_service_name" }}]

@@ -1,5 +1,5 @@
 {{- $isDrill := eq .Values.mode "drill" }}
-{{- /* A restored server must reach no database and no cloud: it would revoke real credentials. */}}
+{{- /* A restored server must not reach databases or cloud APIs, because it would revoke real credentials. */}}
 {{- if or .Values.networkPolicy.enabled $isDrill }}
 {{- if and $isDrill (not .Values.networkPolicy.egress) }}
 {{- fail "networkPolicy.egress is missing: a restored server may reach only what it lists, so add the destination (docs/kubernetes.md)" }}
@@ -24,7 +24,7 @@ spec:
     - ports: [{ port: 53, protocol: UDP }, { port: 53, protocol: TCP }]
     {{- with .Values.networkPolicy.egress }}{{ toYaml . | nindent 4 }}{{ end }}
 ---
-# Recoveries can also write to Vault.
+# Recovery pods can also connect to Vault.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -36,7 +36,7 @@ spec:
   policyTypes: [Ingress, Egress]
   egress:
     - ports: [{ port: 53, protocol: UDP }, { port: 53, protocol: TCP }]
-    # The charts of Vault and OpenBao use this label.
+    # The Vault and OpenBao charts put this label on their server pods.
     - to: [{ podSelector: { matchLabels: { component: server } } }]
       ports: [{ port: 8200 }]
     {{- with .Values.networkPolicy.egress }}{{ toYaml . | nindent 4 }}{{ end }}

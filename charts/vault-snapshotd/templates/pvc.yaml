@@ -5,7 +5,7 @@ metadata:
   name: {{ include "snapshotd.claim" . }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
   annotations:
-    # `helm uninstall` and Argo CD leave the volume, and a new release with the same name uses it again.
+    # `helm uninstall` and Argo CD keep the volume, and a new release with the same name reuses it.
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Delete=false,Prune=false
 spec:

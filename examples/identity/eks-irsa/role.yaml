@@ -1,4 +1,4 @@
-# The role for the daemon on EKS, with IRSA. Change the account, the OIDC provider of the cluster, and the bucket. Then run
+# The role for the daemon on EKS, with IRSA. Change the account, the cluster's OIDC provider, and the bucket. Then run
 #   aws cloudformation deploy --stack-name vault-snapshotd --template-file role.yaml --capabilities CAPABILITY_NAMED_IAM
 Resources:
   Role:

@@ -1,4 +1,4 @@
-# Values for the chart, with the role of role.yaml. Change the image, the account and the bucket.
+# Values for the chart, with the role in role.yaml. Change the image, the account and the bucket.
 image: { repository: registry.example.com/vault-snapshotd }
 serviceAccount:
   annotations: { eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/vault-snapshotd }

@@ -1,4 +1,5 @@
-# Lets the daemon on GKE keep snapshots in a bucket. The cluster needs Workload Identity Federation. Change the first two lines.
+# Lets the daemon on GKE store snapshots in a bucket. The cluster needs Workload Identity Federation.
+# Change the two variables below.
 project=acme
 bucket=acme-vault-snapshots
 

@@ -133,7 +133,7 @@ export const GENERAL_KEYS = {
   }),
   spool_path: defineKey(
     'path',
-    'The state directory, which also has the temporary copies of snapshots. Default: `/var/lib/vault-snapshotd`, ' +
+    'The state directory, which also holds the temporary copies of snapshots. Default: `/var/lib/vault-snapshotd`, ' +
       'or `~/.local/state/vault-snapshotd` for a user who cannot write there. ' +
       'Other users must not have write access to it or its parent, so never use `/tmp`. ' +
       'Root has its own directory next to it.',
@@ -231,7 +231,7 @@ export const GENERAL_KEYS = {
     ),
     allow: defineKey(
       'servers',
-      'More addresses that the isolated server can reach, if its `seal` stanza does not show those of the KMS.',
+      'Additional addresses that the isolated server can reach, if its `seal` stanza does not name all KMS endpoints.',
     ),
     role_id: defineKey('secret', 'Role ID of an AppRole in the snapshot, to check the restored data.'),
     secret_id: defineKey('secret', 'Secret ID of that AppRole.'),
@@ -239,7 +239,7 @@ export const GENERAL_KEYS = {
     max_age: defineKey(
       'duration',
       'A drill fails if the data in the latest snapshot is older than this, such as `3h`. ' +
-        'Default: when the next snapshot has been overdue for a day, according to `frequency`.',
+        'By default, it fails once the next snapshot has been overdue for a day, according to `frequency`.',
     ),
   },
   recovery: {

@@ -84,7 +84,7 @@ function renderDestinations(summary: ClusterSummary, now: Date): Markup {
       const level = state === 'standby' ? 'waiting' : state;
       return html`<tr><th scope="row" class="${level}">${renderBadge(level)} <bdi>${destination}</bdi>
 <small><bdi>${location}</bdi></small></th>
-<td>${renderRelativeTime(latest, now, 'none')}</td><td>${renderRelativeTime(next, now, 'while this node leads')}</td>
+<td>${renderRelativeTime(latest, now, 'none')}</td><td>${renderRelativeTime(next, now, 'when this node is the leader')}</td>
 <td>${formatCount(snapshots, 'snapshot')} <small>${formatBytes(bytes)}</small></td>
 <td>${drawMonth(summary.destinations[index]!.snapshots, now)}</td></tr>`;
     },

@@ -1,7 +1,7 @@
-// If each node stores snapshots on its own disk, no node has the whole history. Suppose that node 1 leads,
-// then node 3, then node 1 again. On node 1, a search for a deleted password skips the time when node 3 led,
-// and finds an outdated password. Node 3 is an *unseen leader*. The raft terms in the manifests show where
-// there might be one, and the canary shows which node it was.
+// If each node stores snapshots on its own disk, no node has the whole history. Suppose that leadership moves
+// from node 1 to node 3, and back. On node 1, a search for a deleted password skips the time when node 3 was
+// the leader, and finds an outdated password. Node 3 is an *unseen leader*. The raft terms in the manifests
+// show where there might be one, and the canary shows which node it was.
 
 import { JsonObject, parseJson, tryParse } from '../../base/schema.ts';
 import { formatTime } from '../../base/units.ts';
@@ -46,7 +46,7 @@ export async function confirmNoUnseenLeader(
 }
 
 /**
- * Finds the latest period between `since` and `--before` in which another node might have led and
+ * Finds the latest period between `since` and `--before` in which another node might have been the leader and
  * stored snapshots on its own disk. Returns an error that describes that period, or undefined. Nothing is
  * checked without a local destination, or if the operator has named the snapshot.
  */
@@ -134,10 +134,10 @@ async function findUnseenLeaderBetween(
   if (endsEarly && !hasUnseenSnapshot && isOnSchedule(recovery, older.takenAt, end)) return undefined;
 
   if (fromOtherNode)
-    return unseenLeaderError(`${fromOtherNode.node} led`, `on ${fromOtherNode.node}`, older, end);
+    return unseenLeaderError(`${fromOtherNode.node} was the leader`, `on ${fromOtherNode.node}`, older, end);
   const otherNodes = nodes.filter((id) => id !== node).join(', ');
   return unseenLeaderError(
-    `another node (one of ${otherNodes}) might have led`,
+    `another node (one of ${otherNodes}) might have been the leader`,
     'on the other nodes',
     older,
     end,
@@ -145,9 +145,9 @@ async function findUnseenLeaderBetween(
 }
 
 /**
- * Whether the period between two snapshots has a raft term in which another node might have led. Each term
- * has one leader, and a daemon's snapshot shows that its node led in that term. A snapshot that a recovery
- * has saved does not show this, because a recovery can run on any host.
+ * Whether the period between two snapshots has a raft term in which another node might have been the leader.
+ * Each term has one leader, and a daemon's snapshot shows that its node was the leader in that term. A
+ * snapshot that a recovery has saved does not show this, because a recovery can run on any host.
  */
 function hasTermWithUnknownLeader(older: ManifestSummary, newer: ManifestSummary): boolean {
   const firstTerm = older.is_saved_by_recovery ? older.raft_term : older.raft_term + 1;
@@ -168,9 +168,9 @@ async function findUnseenLeaderAfterLatest(
   const announced = await readAnnouncedSnapshot(recovery);
   if (announced && new Date(announced.taken_at) <= latest.takenAt) return undefined;
   if (announced && new Date(announced.taken_at) < before)
-    return unseenLeaderError(`${announced.node} led`, `on ${announced.node}`, latest, before);
+    return unseenLeaderError(`${announced.node} was the leader`, `on ${announced.node}`, latest, before);
   if (isOnSchedule(recovery, latest.takenAt, before)) return undefined;
-  return unseenLeaderError('another node might have led', 'on the other nodes', latest, before);
+  return unseenLeaderError('another node might have been the leader', 'on the other nodes', latest, before);
 }
 
 /**

@@ -16,7 +16,7 @@ import {
 } from '../../support/fixtures/cluster-fixture.ts';
 
 /**
- * This is what each daemon sees behind a load balancer: it cannot tell which node leads, and assumes that its
+ * This is what each daemon sees behind a load balancer: it cannot identify the leader, and assumes that its
  * own does.
  */
 const ASSUMED_LEADER = {
@@ -80,7 +80,7 @@ describe('several daemons in one cluster', () => {
     expect(nodes[1]?.log.lines).toMatchObject(
       ['12:10', '13:00', '14:00'].map(() => ({
         level: 'info',
-        fields: { event: 'standby', reason: 'another node leads' },
+        fields: { event: 'standby', reason: 'another node is the leader' },
         message: 'Not running on leader node, skipping.',
       })),
     );

@@ -18,7 +18,7 @@ export const LEADER: Leadership = {
   isAssumed: false,
   appliedIndex: 40,
 };
-export const STANDBY: Leadership = { role: 'standby', reason: 'another node leads' };
+export const STANDBY: Leadership = { role: 'standby', reason: 'another node is the leader' };
 
 export const EXAMPLE_FACTS: ClusterFacts = {
   cluster_id: 'id-1',

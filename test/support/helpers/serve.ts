@@ -38,7 +38,7 @@ export async function serve(
           listener,
         );
   // By default, Node closes a connection after five idle seconds. On a busy machine, a client can reuse it at
-  // that very moment, and its request then fails.
+  // the same moment, and its request then fails.
   server.keepAliveTimeout = 0;
   server.listen(port, '127.0.0.1');
   await once(server, 'listening');

@@ -56,7 +56,7 @@ describe('Prometheus', () => {
   });
 });
 
-const STANDBY = { role: 'standby', reason: 'another node leads', jobs: {} } as const;
+const STANDBY = { role: 'standby', reason: 'another node is the leader', jobs: {} } as const;
 const OVERDUE = exampleDestination('s3', {
   snapshots: [exampleSnapshot(100 * 60_000)],
   due_at: ago(40 * 60_000),

@@ -31,12 +31,12 @@ describe('a text line', () => {
   it('contains the time, the level, the unchanged message and the fields', () => {
     const line = formatLine(
       {},
-      { event: 'standby', reason: 'another node leads' },
+      { event: 'standby', reason: 'another node is the leader' },
       'Not running on leader node, skipping.',
     );
     expect(line).toMatch(TIMESTAMP);
     expect(line.replace(TIMESTAMP, '')).toBe(
-      'info  Not running on leader node, skipping. event=standby reason="another node leads"\n',
+      'info  Not running on leader node, skipping. event=standby reason="another node is the leader"\n',
     );
   });
 

@@ -213,7 +213,7 @@ describe('the list of problems', () => {
       ['attention vault: Vault on vault-1: sealed'],
     ],
     [
-      'nothing about the local directory of a node that led long ago',
+      'nothing about the local directory of a node that was the leader long ago',
       {
         role: 'unknown',
         vault: { ...VAULT, failure: SEALED },

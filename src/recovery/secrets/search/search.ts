@@ -128,7 +128,7 @@ class Search {
     if (readError) this.#updateNotFound(() => ({ state: readError }));
 
     // An item that was not found could also be in a snapshot on the disk of another node. Warn if another
-    // node might have led for a while.
+    // node might have been the leader for a while.
     const unseen =
       unresolved.size > 0 ? await findUnseenLeader(this.#recovery, new Date(0), rules) : undefined;
     if (unseen) {

@@ -37,7 +37,7 @@ function createHost(hostname: string, canary?: string): Promise<RecoveryFixture>
   return createRecoveryFixture(cluster.nodes[0]!, { canary }, { hostname, addr });
 }
 
-it('names the node that led in between, instead of recovering an outdated value', async () => {
+it('names the interim leader, instead of recovering an outdated value', async () => {
   const firstHost = await createHost('vault-1', 'app/canary');
   const thirdHost = await createHost('vault-3', 'app/canary');
   const withoutCanary = await createHost('vault-1');
@@ -58,8 +58,9 @@ it('names the node that led in between, instead of recovering an outdated value'
 
   const confirmFlags = ['--yes', '--confirm', await clusterNameOf(await cluster.leader())];
   const unnamed = await recover(withoutCanary, ['app/db', ...confirmFlags]);
-  const mightHaveLed = /might be outdated: another node \(one of node-2, node-1, node-3\) might have led/;
-  expect(unnamed).toMatchObject({ code: 5, problems: [{ message: expect.stringMatching(mightHaveLed) }] });
+  const unseenLeader =
+    /might be outdated: another node \(one of node-2, node-1, node-3\) might have been the leader/;
+  expect(unnamed).toMatchObject({ code: 5, problems: [{ message: expect.stringMatching(unseenLeader) }] });
   expect(await recover(firstHost, ['app/db'], async () => 'n')).toMatchObject({
     code: 5,
     stderr: expect.stringContaining(`Use ${old} anyway?`),
@@ -77,7 +78,7 @@ it('names the node that led in between, instead of recovering an outdated value'
     ['shop/', 'shop/db'],
   ] as const) {
     const refused = await recover(firstHost, [path, ...confirmFlags]);
-    const message = expect.stringContaining(`${old}: might be outdated: vault-3 led between`);
+    const message = expect.stringContaining(`${old}: might be outdated: vault-3 was the leader between`);
     expect(refused, refused.stderr).toMatchObject({ code: 5, problems: [{ message }] });
     const [, before = ''] = /^run this on vault-3, with --before (\S+Z)/.exec(refused.problems[0]!.fix) ?? [];
     const done = await recover(thirdHost, [path, '--before', before, ...confirmFlags]);
@@ -97,7 +98,7 @@ it('names the node that led in between, instead of recovering an outdated value'
   });
 });
 
-it('names the node that led while a recovery saved the current state on this host', async () => {
+it('names the node that was the leader while a recovery saved the current state on this host', async () => {
   const firstHost = await createHost('vault-1', 'app/saved-canary');
   const thirdHost = await createHost('vault-3', 'app/saved-canary');
   await write('sys/mounts/saved', { type: 'kv' });
@@ -116,7 +117,7 @@ it('names the node that led while a recovery saved the current state on this hos
 
   expect(await recover(firstHost, ['app/saved', '--yes'])).toMatchObject({
     code: 5,
-    problems: [{ message: expect.stringContaining('might be outdated: vault-3 led between') }],
+    problems: [{ message: expect.stringContaining('might be outdated: vault-3 was the leader between') }],
   });
 });
 

@@ -354,7 +354,7 @@ export class Alerts {
     return this.#cluster.faultsWithin(windowMs, `vault${host.hostIndex}`).some((fault) => fault !== 'stalls');
   }
 
-  /** Returns whether the host is waiting right now, because without Vault it cannot know whether it leads. */
+  /** Returns whether the host is waiting right now, because without Vault it cannot know its role. */
   #isWaitingForVault(host: SimulatedHost, windowMs: number): boolean {
     return windowMs === 0 && this.#isVaultUnavailable(host, windowMs);
   }

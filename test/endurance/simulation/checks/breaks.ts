@@ -109,7 +109,8 @@ export class Breaks {
 
   /**
    * Without a canary, nothing shows a bootstrap onto the same raft IDs once the raft index has caught up.
-   * That happens on the disk of a node that only leads again much later. The data that is gone then counts as
+   * That happens on the disk of a node that is only re-elected much later. The data that is gone then counts
+   * as
    * a mass deletion, so it is accepted.
    *
    * A canary doesn't help if the cluster is refreshed from an image that has a higher raft index and no

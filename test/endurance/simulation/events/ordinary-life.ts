@@ -1,4 +1,4 @@
-// What operators, their tools and their users do on ordinary days. None of it may cause an alert.
+// What operators, their tools and their users do in normal operation. None of it may cause an alert.
 
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { pause } from '../../../../src/base/time/clock.ts';

@@ -203,7 +203,7 @@ export class SimulatedHost {
     return simulatedSnapshotsIn(this.objectsAt(destination)).filter(({ isOurs }) => isOurs);
   }
 
-  /** The destinations where this host expects snapshots. Its own disk is only among them while it leads. */
+  /** The destinations where this host expects snapshots. Its own disk only counts on the leader. */
   get destinations(): readonly string[] {
     const buckets = this.settings.buckets.map(({ name }) => name);
     return this === this.#cluster.leaderHost ? [...buckets, 'disk'] : buckets;

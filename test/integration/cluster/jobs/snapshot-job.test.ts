@@ -283,7 +283,7 @@ describe('a run without a valid snapshot', () => {
     fixture.vault.leaderships = [STANDBY];
     expect(await errorOfRequest(fixture)).toMatchObject({
       code: 'standby',
-      message: 'this node does not take the snapshots: another node leads',
+      message: 'this node does not take the snapshots: another node is the leader',
     });
     expect(fixture.state.jobs.snapshot).toBeUndefined();
   });

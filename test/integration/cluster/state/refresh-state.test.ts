@@ -211,7 +211,7 @@ describe('the next snapshot', () => {
     expect(dueAndOverdueTimes(await checkNow(fixture))).toEqual(times);
   });
 
-  it('is only due in a local directory while its node leads', async () => {
+  it('is only due in a local directory while its node is the leader', async () => {
     const clock = new FakeClock();
     const disk = new MemoryStorage({ name: 'disk', kind: 'local', now: () => clock.now() });
     const fixture = await createClusterFixture([destinationOf(disk)], { clock });

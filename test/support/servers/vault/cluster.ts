@@ -114,7 +114,7 @@ export async function startCluster(size = 3, options: ClusterOptions = {}): Prom
     nodes.unshift(first);
     await join(first, founder, tls);
     await founder.until('a second voter', async () => (await healthyVoters(founder)) === 2);
-    // On a busy machine, a handover can run into the founder's timeout. The founder then leads again.
+    // On a busy machine, a handover can run into the founder's timeout. The founder is then re-elected.
     while ((await cluster.leader()) === founder) {
       await founder.write('sys/step-down');
       await founder.until('the step-down', async () => !(await isLeader(founder)));

@@ -1,7 +1,6 @@
-# Lets the daemon on AKS store snapshots in a blob container, and prints the client ID for values.yaml. Change the four
-# variables below.
-# The cluster needs the OIDC issuer and workload identity. A new role takes time to propagate, so if the last command
-# cannot find it, retry after a minute.
+# Lets the daemon on AKS store snapshots in a blob container, and prints the client ID for values.yaml.
+# Change the four variables below. The cluster needs the OIDC issuer and workload identity.
+# A new role takes time to propagate, so if the last command cannot find it, retry after a minute.
 group=vault
 cluster=production
 account=vaultsnapshots

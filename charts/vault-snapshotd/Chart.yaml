@@ -1,4 +1,3 @@
-# The release workflow appends the links and the name of the image, so "annotations" must be the last key.
 apiVersion: v2
 name: vault-snapshotd
 description: Verified raft snapshots of HashiCorp Vault and OpenBao

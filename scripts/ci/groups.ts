@@ -323,6 +323,7 @@ export const GROUPS: Readonly<Record<string, TestGroup>> = {
       'test/system/packaging/image.test.ts',
       'test/system/packaging/install-script.test.ts',
       'test/system/packaging/packages.test.ts',
+      'test/system/packaging/release-files.test.ts',
     ],
     covers: [
       'src/main.ts',

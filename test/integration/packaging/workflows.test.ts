@@ -2,26 +2,21 @@
 // this host.
 
 import { execFile } from 'node:child_process';
-import { existsSync, globSync, readFileSync } from 'node:fs';
-import { cp, mkdir, readFile, writeFile } from 'node:fs/promises';
+import { existsSync, globSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { packChart } from '../../../scripts/package/archive.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { ROOT, readRepositoryFile } from '../../support/repository/root.ts';
 import { commandsOf, WORKFLOWS, workflowNamed } from '../../support/repository/workflows.ts';
-import { helmBinary } from '../../support/servers/hosts/helm.ts';
 
 const runProgram = promisify(execFile);
 
 const PACKAGE = JSON.parse(readRepositoryFile('package.json')) as {
-  readonly version: string;
   readonly scripts: Readonly<Record<string, string>>;
 };
-
-const SOURCE_URL = 'https://github.com/Acme/backups/blob/v1.2.3';
 
 const COMMANDS = WORKFLOWS.flatMap((file) =>
   Object.keys(workflowNamed(file).jobs).flatMap((job) =>
@@ -98,67 +93,10 @@ describe('the GitHub workflows', () => {
     );
   });
 
-  it('release a chart that already names the image', async () => {
-    const charts = await scratchDirectory();
-    await cp(join(ROOT, 'charts'), charts, { recursive: true });
-    const chart = join(charts, 'vault-snapshotd');
-    const run = releaseScript('chart');
-    const env = {
-      ...process.env,
-      GITHUB_REPOSITORY: 'Acme/backups',
-      GITHUB_REPOSITORY_OWNER: 'Acme',
-      GITHUB_REF_NAME: `v${PACKAGE.version}`,
-      SOURCE_URL,
-    };
-    await runProgram('bash', ['-e', '-c', run], { cwd: chart, env });
-
-    const image = `ghcr.io/acme/vault-snapshotd:${PACKAGE.version}`;
-    const archive = join(charts, 'chart.tgz');
-    await writeFile(archive, packChart(charts, 0));
-    const values = ['config.local_storage.path=/snapshots', 'prometheusRule.enabled=true'];
-    const { stdout } = await runProgram(await helmBinary(), ['template', archive, '--set', values.join()]);
-    expect(stdout).toContain('alert: VaultSnapshot');
-    expect(stdout).toContain(`image: ${image}\n`);
-
-    const metadata = parse(readFileSync(join(chart, 'Chart.yaml'), 'utf8'));
-    expect(metadata).toMatchObject({ version: PACKAGE.version, appVersion: PACKAGE.version });
-    expect(metadata.home).toBe('https://github.com/Acme/backups');
-    expect(parse(metadata.annotations['artifacthub.io/images'])).toEqual([
-      { name: 'vault-snapshotd', image },
-    ]);
-    expect(parse(metadata.annotations['artifacthub.io/links'])).toHaveLength(3);
-
-    const readme = readFileSync(join(chart, 'README.md'), 'utf8');
-    expect(readme).toContain(`oci://ghcr.io/acme/charts/vault-snapshotd --version ${PACKAGE.version} `);
-    expect(readme).toContain(`(${SOURCE_URL}/docs/kubernetes.md)`);
-    expect(readme).not.toContain('REGISTRY');
-  });
-
-  it('link the alerts of a release to public pages', async () => {
-    const copy = await scratchDirectory();
-    for (const folder of ['charts', 'packaging'])
-      await cp(join(ROOT, folder), join(copy, folder), { recursive: true });
-    const run = releaseScript('alerts');
-    const env = { ...process.env, SOURCE_URL };
-    await runProgram('bash', ['-e', '-c', run], { cwd: copy, env });
-
-    const url = `${SOURCE_URL}/docs/troubleshooting.md#snapshots-are-missing`;
-    for (const file of ['charts/vault-snapshotd/alerts.yaml', 'packaging/monitoring/alerts.yaml'])
-      expect(await readFile(join(copy, file), 'utf8')).toContain(`runbook_url: ${url}\n`);
-
-    const script = `import { WEBHOOK_FORMATS } from './src/monitoring/alerts/webhook-formats.ts';
-const alert = { kind: 'new', topic: 'missing', message: '', since: 0, fix: '', cluster: 'shop', id: '' };
-const message = { node: 'vault-1', firing: [alert], resolved: [] };
-console.log(JSON.stringify(Object.values(WEBHOOK_FORMATS).map((render) => JSON.parse(render(message)[0]))));`;
-    // The build defines this constant in the bundle. The sources run without a build here, so define it
-    // first.
-    const define = `data:text/javascript,globalThis.__SOURCE_URL__ = '${SOURCE_URL}'`;
-    const args = ['--import', define, '--input-type=module', '--eval', script];
-    const { stdout } = await runProgram(process.execPath, args, { cwd: ROOT });
-    const [json, teams, pagerduty] = JSON.parse(stdout);
-    expect(json.firing).toMatchObject([{ guide: url }]);
-    expect(JSON.stringify(teams)).toContain(`{"type":"Action.OpenUrl","url":"${url}"}`);
-    expect(pagerduty.links).toMatchObject([{ href: url }]);
+  it('build a release for their own repository and tag', () => {
+    expect(commandsOf('release.yaml', 'build').at(-1)?.run).toBe(
+      'npm run release -- "$GITHUB_REPOSITORY" "$GITHUB_REF_NAME"',
+    );
   });
 
   it.each([
@@ -191,46 +129,6 @@ sha256sum "$folder.tar.gz" >SHASUMS256.txt
     const { stdout } = await comparing.catch((error) => error);
     const { node } = process.versions;
     expect(stdout).toContain(`https://nodejs.org/dist/v${node}/node-v${node}-linux-x64.tar.gz\n`);
-  });
-
-  it('describe a release with its part of the changelog, with each paragraph on one line', async () => {
-    const directory = await scratchDirectory();
-    const packages = join(directory, 'packages');
-    await mkdir(packages);
-    const changes = [
-      '## 1.2.4 (2027-02-01)\nlater',
-      '## 1.2.3 (2027-01-01)\n[here](docs/a.md#b),\n[there](https://a.test)\n\n- a\n  b\n1. c\n\n### d\n\ne',
-    ];
-    await writeFile(
-      join(directory, 'CHANGELOG.md'),
-      `# Changelog\n${changes.join('\n')}\n## 1.2.2\nearlier\n`,
-    );
-    // The fake `gh` prints the release notes that it gets on its standard input.
-    await writeFile(join(packages, 'gh'), '#!/bin/sh\ncat\n', { mode: 0o755 });
-
-    const { run = '' } = commandsOf('release.yaml', 'publish').at(-1)!;
-    const env = {
-      PATH: `${packages}:${process.env.PATH}`,
-      GITHUB_REPOSITORY: 'Acme/backups',
-      GITHUB_REF_NAME: 'v1.2.3',
-    };
-    const { stdout } = await runProgram('bash', ['--norc', '-eo', 'pipefail', '-c', run], {
-      cwd: packages,
-      env,
-    });
-    const url = 'https://github.com/Acme/backups/blob/v1.2.3/docs/a.md#b';
-    expect(stdout).toBe(`[here](${url}), [there](https://a.test)\n\n- a b\n1. c\n\n### d\n\ne\n`);
-  });
-
-  it("reject a tag that does not match the program's version", async () => {
-    const run = releaseScript('tag');
-    const checkTag = (tag: string) =>
-      runProgram('bash', ['-e', '-c', run], {
-        cwd: ROOT,
-        env: { ...process.env, GITHUB_REF_NAME: tag },
-      });
-    await checkTag(`v${PACKAGE.version}`);
-    await expect(checkTag('v0.0.0')).rejects.toMatchObject({ code: 1 });
   });
 });
 

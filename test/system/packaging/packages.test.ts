@@ -1,6 +1,7 @@
 // Tests the release artifacts: the executables, the deb and rpm packages, the Vault plugin, and the workflow
 // that publishes them. The other tests in this folder cover the image, the install script and upgrades.
-// packages.ts, small-packages.ts and image.ts build what they need.
+// packages.ts, small-packages.ts and image.ts build what they need. release-files.test.ts has the checks that
+// need no root.
 
 import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -58,7 +59,6 @@ function configuration(settings: Readonly<Record<string, unknown>>): string {
  */
 async function makeWorkspace(programs: string): Promise<string> {
   const workspace = await scratchDirectory();
-  await cp(join(ROOT, 'CHANGELOG.md'), join(workspace, 'CHANGELOG.md'));
   for (const folder of ['packages', 'images']) await mkdir(join(workspace, folder));
   const packages = dirname(findPackage('SHA256SUMS'));
   for (const name of await readdir(packages))
@@ -74,56 +74,6 @@ async function makeWorkspace(programs: string): Promise<string> {
 }
 
 describe('the packages', () => {
-  it('match their checksums', async () => {
-    const { stdout } = await runHere('sha256sum', ['--check', 'SHA256SUMS'], {
-      cwd: dirname(findPackage('SHA256SUMS')),
-    });
-    expect(stdout.match(/: OK$/gm)).toHaveLength(11);
-  });
-
-  it.each(PACKAGE_ARCHITECTURES)('support $name, even on kernels with 64 KiB pages', async (architecture) => {
-    const { name, debian, rpm } = architecture;
-    const debField = await runHere('dpkg-deb', ['--field', findPackage(`*_${debian}.deb`), 'Architecture']);
-    expect(debField.stdout).toBe(`${debian}\n`);
-    const query = ['--query', '--queryformat', '%{ARCH}', '--package'];
-    const rpmField = await runHere('rpm', [...query, findPackage(`*.${rpm}.rpm`)]);
-    expect(rpmField.stdout).toBe(rpm);
-
-    const { stdout } = await runHere('readelf', [
-      '--file-header',
-      '--segments',
-      '--wide',
-      findPackage(`vault-snapshotd-*-linux-${name}`),
-    ]);
-    expect(stdout).toContain(name === 'arm64' ? 'AArch64' : 'X86-64');
-    const segments = [...stdout.matchAll(/^ *LOAD +(\S+) (\S+) \S+ \S+ (\S+)/gm)].map((match) => ({
-      offset: Number(match[1]),
-      address: Number(match[2]),
-      bytes: Number(match[3]),
-    }));
-    const [data, program] = [segments.at(-2)!, segments.at(-1)!];
-    // The kernel only maps whole pages of the file, and cannot map two segments into one page.
-    expect(program.address % 65536).toBe(program.offset % 65536);
-    const lastDataPage = Math.floor((data.address + data.bytes - 1) / 65536);
-    expect(Math.floor(program.address / 65536)).toBeGreaterThan(lastDataPage);
-  });
-
-  it('include a software bill of materials that matches the bundled packages', async () => {
-    const bom = JSON.parse(await readFile(findPackage('*.cdx.json'), 'utf8')) as {
-      components: { name: string; version: string; hashes?: unknown[] }[];
-    };
-    const names = bom.components.map(({ name }) => name);
-    expect(names).toEqual(
-      expect.arrayContaining(['node', '@aws-sdk/client-s3', '@azure/storage-blob', 'node-vault', 'pino']),
-    );
-    for (const name of ['axios', 'vitest', 'esbuild']) expect(names).not.toContain(name);
-    expect(bom.components.filter(({ name, hashes }) => name !== 'node' && hashes === undefined)).toEqual([]);
-    const licenses = await readFile(findPackage('THIRD-PARTY-LICENSES'), 'utf8');
-    expect(
-      bom.components.filter(({ name, version }) => !licenses.includes(`\n${name} ${version} (`)),
-    ).toEqual([]);
-  });
-
   it('are pushed, signed and released by the GitHub workflow', async ({ signal }) => {
     const { address, programs, skopeo } = await startRegistry();
     // The local registry has no TLS. Without GitHub, a key replaces the workflow's identity.
@@ -135,7 +85,7 @@ describe('the packages', () => {
     const offline = `--key '${key}.key' --tlog-upload=false --use-signing-config=false --allow-http-registry`;
     await writeFile(join(programs, 'go'), `#!/bin/sh\nshift 2\nexec '${cosign}' "$@" ${offline}\n`);
     await writeFile(join(programs, 'helm'), `#!/bin/sh\nexec '${await helmBinary()}' "$@" --plain-http\n`);
-    await writeFile(join(programs, 'gh'), '#!/bin/sh\nprintf "%s\\n" "$@"\ncat\n');
+    await writeFile(join(programs, 'gh'), '#!/bin/sh\nprintf "%s\\n" "$@"\n');
     for (const name of ['helm', 'gh', 'go']) await chmod(join(programs, name), 0o755);
 
     const { version } = JSON.parse(await readFile(join(ROOT, 'package.json'), 'utf8')) as { version: string };
@@ -157,6 +107,7 @@ describe('the packages', () => {
     expect(outputs.at(-1)?.split('\n')).toEqual(
       expect.arrayContaining(['release', 'create', `v${version}`, 'SHA256SUMS', 'THIRD-PARTY-LICENSES']),
     );
+    expect(outputs.at(-1)).toContain('--notes-file\nRELEASE-NOTES.md\n');
     const image = `docker://${address}/acme/vault-snapshotd:${version}`;
     const index = JSON.parse(await skopeo('inspect', '--raw', image)) as {
       manifests: { platform: object }[];

@@ -7,7 +7,7 @@ import { until } from '../../support/helpers/wait.ts';
 import { ROOT } from '../../support/repository/root.ts';
 
 const FOLDER = join(ROOT, 'packages');
-const SOURCES = ['package*.json', '{src,plugins,packaging,scripts,docs,charts}/**/*.*'];
+const SOURCES = ['package*.json', 'CHANGELOG.md', '{src,plugins,packaging,scripts,docs,charts}/**/*.*'];
 
 /** The names of each processor architecture in Node, Debian and rpm. */
 export const PACKAGE_ARCHITECTURES = [

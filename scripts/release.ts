@@ -1,0 +1,53 @@
+// Builds all files of a release into packages/, and runs the tests of those files. It publishes nothing.
+// "Releases" in CONTRIBUTING.md explains the arguments.
+
+import { spawnSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import PACKAGE from '../package.json' with { type: 'json' };
+import { runNode } from './run.ts';
+
+const ROOT = join(import.meta.dirname, '..');
+const TAG = `v${PACKAGE.version}`;
+const TOOLS = ['go', 'dpkg-deb', 'rpm', 'readelf', 'qemu-aarch64'];
+const VITEST = ['node_modules/vitest/vitest.mjs', 'run'];
+const STEPS = {
+  'checking the version': [...VITEST, 'test/unit/project/version.test.ts'],
+  'building the files': ['scripts/package.ts', 'x64', 'arm64'],
+  'checking the files': [...VITEST, '--reporter=verbose', 'test/system/packaging/release-files.test.ts'],
+};
+
+function fail(message: string): never {
+  console.error(message);
+  process.exit(1);
+}
+
+const [repository, tag = TAG] = process.argv.slice(2);
+if (repository !== undefined && !/^[\w-]+\/[\w.-]+$/.test(repository))
+  fail('usage: npm run release -- [OWNER/REPOSITORY [TAG]]');
+if (tag !== TAG) fail(`the tag is ${tag}, but package.json has version ${PACKAGE.version}`);
+
+const [latestSection = ''] = /^## .*/m.exec(readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8')) ?? [];
+if (!latestSection.startsWith(`## ${PACKAGE.version} `))
+  fail(`CHANGELOG.md begins with "${latestSection}", but package.json has version ${PACKAGE.version}`);
+
+const missingTools = TOOLS.filter((tool) => spawnSync(tool, ['--version']).error !== undefined);
+if (missingTools.length > 0)
+  fail(`not installed: ${missingTools.join(', ')}\nfix: see "Releases" in CONTRIBUTING.md`);
+
+const env = {
+  RELEASE_REPOSITORY: repository,
+  SOURCE_URL: repository && `https://github.com/${repository}/blob/${TAG}`,
+};
+for (const [name, args] of Object.entries(STEPS)) {
+  console.log(name);
+  if ((await runNode(args, env)) !== 0) fail(`${name} failed, so do not publish packages/`);
+}
+
+console.log(`packages/ has the checked files of ${TAG}:`);
+console.log(readFileSync(join(ROOT, 'packages/SHA256SUMS'), 'utf8'));
+if (repository === undefined)
+  console.log('Without OWNER/REPOSITORY, their links are relative, and the chart names no image.');
+console.log(
+  'Only the release workflow compares Node with nodejs.org, builds the image, signs and publishes.',
+);

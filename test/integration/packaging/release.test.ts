@@ -1,0 +1,105 @@
+// Tests the parts of "npm run release" that need no executables.
+
+import { execFile } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { describe, expect, it } from 'vitest';
+import { parse } from 'yaml';
+import PACKAGE from '../../../package.json' with { type: 'json' };
+import { packChart } from '../../../scripts/package/chart.ts';
+import { resolveRunbookUrls } from '../../../scripts/package/links.ts';
+import { renderReleaseNotes } from '../../../scripts/package/release-notes.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { ROOT, readRepositoryFile } from '../../support/repository/root.ts';
+import { helmBinary } from '../../support/servers/hosts/helm.ts';
+
+const runProgram = promisify(execFile);
+
+const SOURCE_URL = 'https://github.com/Acme/backups/blob/v1.2.3';
+
+describe('a release', () => {
+  it('has a chart that already names the image, while the source does not', async () => {
+    const directory = await scratchDirectory();
+    const archive = join(directory, 'chart.tgz');
+    await writeFile(
+      archive,
+      await packChart({ epoch: 0, sourceUrl: SOURCE_URL, repository: 'Acme/backups' }),
+    );
+    expect(parse(readRepositoryFile('charts/vault-snapshotd/values.yaml')).image.repository).toBe('');
+
+    const image = `ghcr.io/acme/vault-snapshotd:${PACKAGE.version}`;
+    const values = ['config.local_storage.path=/snapshots', 'prometheusRule.enabled=true'];
+    const { stdout } = await runProgram(await helmBinary(), ['template', archive, '--set', values.join()]);
+    expect(stdout).toContain('alert: VaultSnapshot');
+    expect(stdout).toContain(`image: ${image}\n`);
+    expect(stdout).toContain(`runbook_url: ${SOURCE_URL}/docs/troubleshooting.md#snapshots-are-missing\n`);
+
+    await runProgram('tar', ['--extract', '--file', archive], { cwd: directory });
+    const chart = join(directory, 'vault-snapshotd');
+    const metadata = parse(readFileSync(join(chart, 'Chart.yaml'), 'utf8'));
+    expect(metadata).toMatchObject({ version: PACKAGE.version, appVersion: PACKAGE.version });
+    expect(metadata.home).toBe('https://github.com/Acme/backups');
+    expect(parse(metadata.annotations['artifacthub.io/images'])).toEqual([
+      { name: 'vault-snapshotd', image },
+    ]);
+    expect(parse(metadata.annotations['artifacthub.io/links'])).toHaveLength(3);
+
+    const readme = readFileSync(join(chart, 'README.md'), 'utf8');
+    expect(readme).toContain(`oci://ghcr.io/acme/charts/vault-snapshotd --version ${PACKAGE.version} `);
+    expect(readme).toContain(`(${SOURCE_URL}/docs/kubernetes.md)`);
+    expect(readme).not.toContain('REGISTRY');
+  });
+
+  it('links its alerts to public pages', async () => {
+    const url = `${SOURCE_URL}/docs/troubleshooting.md#snapshots-are-missing`;
+    const rules = readRepositoryFile('packaging/monitoring/alerts.yaml');
+    expect(resolveRunbookUrls(rules, SOURCE_URL)).toContain(`runbook_url: ${url}\n`);
+
+    const script = `import { WEBHOOK_FORMATS } from './src/monitoring/alerts/webhook-formats.ts';
+const alert = { kind: 'new', topic: 'missing', message: '', since: 0, fix: '', cluster: 'shop', id: '' };
+const message = { node: 'vault-1', firing: [alert], resolved: [] };
+console.log(JSON.stringify(Object.values(WEBHOOK_FORMATS).map((render) => JSON.parse(render(message)[0]))));`;
+    // The build defines this constant in the bundle. The sources run without a build here, so define it
+    // first.
+    const define = `data:text/javascript,globalThis.__SOURCE_URL__ = '${SOURCE_URL}'`;
+    const args = ['--import', define, '--input-type=module', '--eval', script];
+    const { stdout } = await runProgram(process.execPath, args, { cwd: ROOT });
+    const [json, teams, pagerduty] = JSON.parse(stdout);
+    expect(json.firing).toMatchObject([{ guide: url }]);
+    expect(JSON.stringify(teams)).toContain(`{"type":"Action.OpenUrl","url":"${url}"}`);
+    expect(pagerduty.links).toMatchObject([{ href: url }]);
+  });
+
+  it.each([
+    { args: ['Acme/backups', 'v0.0.0'], message: 'the tag is v0.0.0, but package.json has version' },
+    { args: ['v0.0.0'], message: 'usage: npm run release' },
+  ])('is refused with the arguments $args', async ({ args, message }) => {
+    const releasing = runProgram(process.execPath, ['scripts/release.ts', ...args], { cwd: ROOT });
+    await expect(releasing).rejects.toMatchObject({
+      code: 1,
+      stdout: '',
+      stderr: expect.stringContaining(message),
+    });
+  });
+});
+
+describe('the release notes', () => {
+  const changelog = [
+    '# Changelog',
+    '## 1.2.4 (2027-02-01)\nlater',
+    '## 1.2.3 (2027-01-01)\n[here](docs/a.md#b),\n[there](https://a.test)\n\n- a\n  b\n1. c\n\n### d\n\ne',
+    '## 1.2.2\nearlier\n',
+  ].join('\n');
+
+  it("are the version's part of the changelog, with each paragraph on one line", () => {
+    expect(renderReleaseNotes(changelog, '1.2.3', SOURCE_URL)).toBe(
+      `[here](${SOURCE_URL}/docs/a.md#b), [there](https://a.test)\n\n- a b\n1. c\n\n### d\n\ne\n`,
+    );
+  });
+
+  it('need a section for the version', () => {
+    expect(() => renderReleaseNotes(changelog, '1.2.5')).toThrow('"## 1.2.5 (DATE)"');
+  });
+});

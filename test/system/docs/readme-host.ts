@@ -4,6 +4,7 @@ import { Authority } from '../../support/helpers/certificates.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
+import { Terminal } from '../../support/program/terminal.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import { BootedSystemd, type ShellResult } from '../../support/servers/hosts/booted-systemd.ts';
 import { MINIO, serverBinary, VAULT } from '../../support/servers/install/binaries.ts';
@@ -42,7 +43,8 @@ exec /usr/lib/setpriv-as-root --reuid=0 --regid=0 --clear-groups env -i PATH=/us
  */
 export class ReadmeHost {
   readonly system: BootedSystemd;
-  unsealKey = '';
+  /** As many keys as it takes to unseal Vault. */
+  unsealKeys: readonly string[] = [];
   #token = '';
 
   private constructor(system: BootedSystemd) {
@@ -86,6 +88,12 @@ export class ReadmeHost {
     return stdout;
   }
 
+  /** Starts the command as the user, in a terminal. */
+  openTerminal(command: string): Terminal {
+    const args = this.system.nsenterArguments(['runuser', '-u', USER, '--', 'sh', '-c', command]);
+    return new Terminal(['nsenter', ...args], { PATH: '/usr/sbin:/usr/bin' });
+  }
+
   async #addUser(): Promise<void> {
     const { system } = this;
     await system.must('useradd', '--create-home', USER);
@@ -111,12 +119,10 @@ export class ReadmeHost {
     await system.must('chown', '-R', 'vault:', '/etc/vault.d', '/opt/vault');
     const server = ['vault', 'server', '-config=/etc/vault.d/vault.hcl'];
     await system.must('systemd-run', '--unit=vault', '--uid=vault', '--service-type=notify', ...server);
-    const keys = JSON.parse(
-      await this.must('vault operator init -key-shares=1 -key-threshold=1 -format=json'),
-    );
+    const keys = JSON.parse(await this.must('vault operator init -format=json'));
     this.#token = keys.root_token;
-    this.unsealKey = keys.unseal_keys_hex[0];
-    await this.must(`vault operator unseal ${this.unsealKey}`);
+    this.unsealKeys = keys.unseal_keys_b64.slice(0, keys.unseal_threshold);
+    for (const key of this.unsealKeys) await this.must(`vault operator unseal ${key}`);
     await until('Vault to become active', () => this.must('vault policy list'));
   }
 

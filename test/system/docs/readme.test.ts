@@ -13,6 +13,8 @@ import { ROOT } from '../../support/repository/root.ts';
 import { BUCKET, CA_FILE, ReadmeHost, S3_VARIABLES } from './readme-host.ts';
 
 const README = readFileSync(join(ROOT, 'README.md'), 'utf8');
+const RECOVERY_POLICY = `path "secret/data/team/db" { capabilities = ["create", "read", "update"] }
+path "secret/metadata/team/db" { capabilities = ["create", "read", "update"] }`;
 
 it('leads from a clone to a healthy daemon that logs no warnings', async () => {
   const [install, createRole, ...remaining] = blocksOf(README).filter(({ notRun }) => notRun === undefined);
@@ -47,18 +49,40 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
     );
   await expectOwnDaemonToBeFound(host);
   await expectRecoveryToWork(host);
+  // Alerts take the names of secrets engines from the manifests, which needs `sys/mounts` in the policy.
+  await host.must(`sudo grep -rF '"secret/"' /var/backups/vault-snapshotd/manifests`);
   await host.must('sudo systemctl stop vault-snapshotd && sudo journalctl --sync');
   expect(await host.must('sudo journalctl --unit vault-snapshotd --priority warning --quiet')).toBe('');
   await expectSnapshotsToOutliveState(host, rows[0].name);
 });
 
-/** The README's setup is enough for a recovery, although the user `vault` owns /etc/vault.d. */
+/**
+ * The README's setup is enough for the recovery that it shows, although the user `vault` owns /etc/vault.d.
+ * The token has only the permissions that the README names.
+ */
 async function expectRecoveryToWork(host: ReadmeHost): Promise<void> {
-  await host.must('vault secrets enable -path=app kv && vault kv put app/db password=old');
-  await host.must('sudo vault-snapshotd snapshot && vault kv delete app/db');
-  await host.must(`(umask 077; echo ${host.unsealKey} >keys)`);
-  await host.must('sudo VAULT_TOKEN=$VAULT_TOKEN vault-snapshotd recover app/db --yes --keys keys');
-  expect(await host.must('vault kv get -field=password app/db')).toBe('old');
+  await host.must('vault secrets enable -path=secret kv-v2');
+  await until('the new engine', () => host.must('vault kv put secret/team/db password=old'));
+  await host.must('sudo vault-snapshotd snapshot && vault kv metadata delete secret/team/db');
+  await host.must(`echo '${RECOVERY_POLICY}' | vault policy write team -`);
+  const token = await host.must('vault token create -policy=team -field=token');
+
+  const { commands, shown } = blocksOf(README).find((block) =>
+    block.commands.startsWith('sudo vault-snapshotd recover'),
+  )!;
+  const terminal = host.openTerminal(commands);
+  await terminal.until('Your Vault token: ');
+  terminal.type(`${token}\n`);
+  for (const key of host.unsealKeys) {
+    await terminal.until(' of 3: ');
+    terminal.type(`${key}\n`);
+  }
+  await terminal.until('[y/N] ');
+  terminal.type('y\n');
+  expect(await terminal.ended, terminal.screen).toBe(0);
+  console.log(terminal.screen);
+  expect(missingLines(shown, terminal.screen), terminal.screen).toEqual([]);
+  expect(await host.must('vault kv get -field=password secret/team/db')).toBe('old');
   expect(await host.must('sudo vault-snapshotd check')).not.toContain('recoveries will refuse');
 }
 

@@ -64,22 +64,8 @@ export class BootedSystemd {
 
   /** Runs a command as root, and resolves even if it fails. */
   async run(...command: readonly string[]): Promise<ShellResult> {
-    const args = [
-      '--target',
-      this.#init,
-      '--mount',
-      '--uts',
-      '--ipc',
-      '--net',
-      '--pid',
-      '--cgroup',
-      '--root',
-      '--wd',
-      '--',
-      ...command,
-    ];
     try {
-      const { stdout, stderr } = await run('nsenter', args, {
+      const { stdout, stderr } = await run('nsenter', this.nsenterArguments(command), {
         env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin' },
         maxBuffer: 16 * 1024 * 1024,
       });
@@ -89,6 +75,12 @@ export class BootedSystemd {
       if (typeof code !== 'number') throw thrown;
       return { code, stdout, stderr };
     }
+  }
+
+  /** Returns the arguments with which `nsenter` runs the command on this host. */
+  nsenterArguments(command: readonly string[]): readonly string[] {
+    const namespaces = ['--mount', '--uts', '--ipc', '--net', '--pid', '--cgroup'];
+    return ['--target', this.#init, ...namespaces, '--root', '--wd', '--', ...command];
   }
 
   /** Runs a command as root, and rejects if it fails. */

@@ -9,7 +9,10 @@ export const COMMIT = typeof __COMMIT__ === 'string' ? __COMMIT__ : 'source';
 /** The URL at which the files of this version are published, or an empty string. */
 const SOURCE_URL = typeof __SOURCE_URL__ === 'string' ? __SOURCE_URL__ : '';
 
-/** Returns the URL of a file in the repository, or its path if the build does not know the URL. */
+/** Where the packages, `install.sh` and the image put the documentation. */
+const DOCS_DIRECTORY = '/usr/share/doc/vault-snapshotd';
+
+/** Returns the URL of a page, or the path of its installed copy if the build does not know the URL. */
 export function linkTo(path: string): string {
-  return SOURCE_URL === '' ? path : `${SOURCE_URL}/${path}`;
+  return `${SOURCE_URL || DOCS_DIRECTORY}/${path}`;
 }

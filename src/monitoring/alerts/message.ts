@@ -118,5 +118,12 @@ function titleOf(group: Group): string {
 function detailLinesOf({ kind, clusters, since, fix, guide }: Group): readonly string[] {
   const names = clusters.length === 1 ? [] : [`clusters: ${listNames(clusters)}`];
   if (kind === 'resolved') return names;
-  return [...names, `since: ${formatTime(new Date(since))}`, `fix: ${fix}`, `guide: ${guide}`];
+  return [...names, `since: ${formatTime(new Date(since))}`, `fix: ${fix}`, `guide: ${describeGuide(guide)}`];
+}
+
+/** A URL stays as it is. A path loses its anchor, so that an operator can paste it into a shell. */
+function describeGuide(guide: string): string {
+  if (!guide.startsWith('/')) return guide;
+  const [path, anchor = ''] = guide.split('#');
+  return `section "${anchor.replaceAll('-', ' ')}" in ${path}`;
 }

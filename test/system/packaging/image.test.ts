@@ -72,6 +72,8 @@ describe('the image', () => {
       Entrypoint: ['/usr/bin/vault-snapshotd'],
     });
     expect((await stat(join(scratch, 'root', STATE))).uid).toBe(USER);
+    const guide = join(scratch, 'root/usr/share/doc/vault-snapshotd/docs/troubleshooting.md');
+    expect(await readFile(guide, 'utf8')).toContain('## No new snapshots');
     await mkdir(join(scratch, 'root', dirname(CONFIG)));
     // The role ID is stored as in a ConfigMap: behind a link, in a directory with mode 777.
     const volume = join(scratch, 'root/volume');

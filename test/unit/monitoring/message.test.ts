@@ -41,12 +41,12 @@ it('shows each problem with its start and fix', () => {
     text: `payments: s3: AccessDenied: not authorized to perform s3:PutObject
 since: 2026-03-30 09:00:00Z
 fix: give the credentials the permissions that docs/destinations.md lists
-guide: docs/troubleshooting.md#no-new-snapshots
+guide: section "no new snapshots" in /usr/share/doc/vault-snapshotd/docs/troubleshooting.md
 
 search: it is | small
 since: 2026-03-30 09:00:00Z
 fix: give the credentials the permissions that docs/destinations.md lists
-guide: docs/troubleshooting.md#alerts-that-can-wait
+guide: section "alerts that can wait" in /usr/share/doc/vault-snapshotd/docs/troubleshooting.md
 
 resolved: orders: s3: AccessDenied: not authorized to perform s3:PutObject
 
@@ -86,7 +86,7 @@ it('groups 1,000 clusters with the same problem, and lists them all in the JSON'
         message: 'cluster-0: denied',
         since: ACCESS_DENIED.since,
         fix: ACCESS_DENIED.advice,
-        guide: 'docs/troubleshooting.md#no-new-snapshots',
+        guide: '/usr/share/doc/vault-snapshotd/docs/troubleshooting.md#no-new-snapshots',
       },
     ],
     resolved: [],

@@ -80,7 +80,6 @@ async function expectRecoveryToWork(host: ReadmeHost): Promise<void> {
   await terminal.until('[y/N] ');
   terminal.type('y\n');
   expect(await terminal.ended, terminal.screen).toBe(0);
-  console.log(terminal.screen);
   expect(missingLines(shown, terminal.screen), terminal.screen).toEqual([]);
   expect(await host.must('vault kv get -field=password secret/team/db')).toBe('old');
   expect(await host.must('sudo vault-snapshotd check')).not.toContain('recoveries will refuse');

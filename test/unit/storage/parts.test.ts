@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto';
 import { describe, expect, it } from 'vitest';
 import { readUpTo } from '../../../src/base/async/chunks.ts';
 import { NEVER_ABORTED, unlessAborted } from '../../../src/base/async/timeout.ts';
@@ -72,6 +73,13 @@ it.each([
   };
   await sendParts(uploadOf('x'.repeat(40), changes), send, NEVER_ABORTED);
   expect(maxSending).toBe(expected);
+});
+
+it('hashes each part without reading the local file', async () => {
+  const upload = uploadOf('abcde', { file: fileOf(Buffer.from('XXXXX')), needsSha256: true });
+  const hashes: unknown[] = [];
+  await sendParts(upload, async ({ sha256 }) => hashes.push(sha256?.toString('hex')), NEVER_ABORTED);
+  expect(hashes).toEqual([hash('sha256', 'ab'), hash('sha256', 'cd'), hash('sha256', 'e')]);
 });
 
 it('keeps no part of a local file in memory', async () => {

@@ -232,7 +232,10 @@ export class Uploader {
       const sum = partSums.of(part.number);
       completed[part.number - 1] = await this.#uploadPart(upload, { ...part, sum }, method, abortSignal);
     };
-    await sendParts({ source, file, sizeOf: () => partBytes }, sendPart, signal);
+    // Without TLS, the signature of each request must cover its data. With TLS, we leave the data unsigned,
+    // because signed data takes the server twice as long. A SHA-256 checksum already is the hash to sign.
+    const needsSha256 = !this.#bucket.isConnectionSecure && method !== CHECKSUM_METHODS.SHA256;
+    await sendParts({ source, file, sizeOf: () => partBytes, needsSha256 }, sendPart, signal);
     if (size > partBytes * maxCount) throw tooManyPartsError(size);
     return completed;
   }
@@ -250,7 +253,8 @@ export class Uploader {
     const { sdk, isConnectionSecure } = this.#bucket;
     const { number: PartNumber, length: ContentLength, sum } = part;
     const checksumParameter = { [method.partField]: sum.toString('base64') };
-    const payloadHash = await payloadHashOf(part, method, isConnectionSecure);
+    const sha256 = method === CHECKSUM_METHODS.SHA256 ? sum : part.sha256;
+    const payloadHash = sha256?.toString('hex') ?? 'UNSIGNED-PAYLOAD';
     const send = (extraParameters: { readonly ContentMD5?: string }) =>
       this.#sendWithRetry((client) => {
         const command = new sdk.UploadPartCommand({
@@ -500,19 +504,6 @@ function tooManyPartsError(size: number): SnapshotError {
   return new SnapshotError('storage_misconfigured', 'larger than 625 GiB, the limit of an upload to S3', {
     advice: 'use another kind of destination for this cluster',
   });
-}
-
-/** Returns the hash of a part's data that the signature of its request covers. */
-async function payloadHashOf(
-  part: Part & { readonly sum: Buffer },
-  method: ChecksumMethod,
-  isConnectionSecure: boolean,
-): Promise<string> {
-  if (method === CHECKSUM_METHODS.SHA256) return part.sum.toString('hex');
-  // TLS already protects the data. So leave the data out of the request's signature, because signed data
-  // takes the server twice as long.
-  if (isConnectionSecure) return 'UNSIGNED-PAYLOAD';
-  return (await hashPart(part, createSha256())).toString('hex');
 }
 
 /**

@@ -2,7 +2,7 @@
 // Each round runs every variant once and compares it with curl in the same round, because the machine's load
 // changes. It needs curl and time, and Vault and MinIO from `npm run servers -- --all`.
 //
-// Usage: npm run bench -- [--baseline EXECUTABLE] [--megabytes 200] [--rounds 6]
+// Usage: npm run bench -- [--baseline EXECUTABLE] [--megabytes 200] [--rounds 6] [--skip-vault]
 //
 // The baseline is another version, which runs in the same rounds. The other benchmarks in this folder are
 // large.ts, distant.ts, fleet.ts for many clusters, and soak.ts for leaks.
@@ -29,6 +29,7 @@ const { values: options } = parseArgs({
     baseline: { type: 'string' },
     megabytes: { type: 'string', default: '200' },
     rounds: { type: 'string', default: '6' },
+    'skip-vault': { type: 'boolean' },
   },
 });
 const PAGE = join(ROOT, 'test/endurance/bench/results/bench.md');
@@ -226,10 +227,8 @@ function median(values: readonly number[]): number {
 try {
   const programs = [await install(join(ROOT, 'dist/vault-snapshotd'), 'this version')];
   if (options.baseline) programs.push(await install(options.baseline, 'baseline'));
-  const tables = [
-    await compare('OpenBao', await serverBinary(OPENBAO), programs),
-    await compare('Vault', await serverBinary(VAULT), programs),
-  ];
+  const tables = [await compare('OpenBao', await serverBinary(OPENBAO), programs)];
+  if (!options['skip-vault']) tables.push(await compare('Vault', await serverBinary(VAULT), programs));
   const baseline = options.baseline && (await run(options.baseline, ['--version'])).stdout.trim();
   const page = `# What a snapshot costs
 

@@ -28,6 +28,8 @@ export interface ComparisonRules {
 
 export interface Comparison {
   readonly deletions: readonly MassDeletion[];
+  /** The paths of the secrets engines in the latest snapshot, by UUID. */
+  readonly paths: ReadonlyMap<string, string>;
   /**
    * This is only set if the check was incomplete, because a manifest could not be read. It names the last
    * snapshot that was checked before, with which the latest snapshot should have been compared.
@@ -65,7 +67,7 @@ export async function checkForMassDeletion(
   // that has counts, so the next such snapshot is compared with it.
   const [latest, ...earlier] = latestFirst.filter((snapshot) => !hasUnknownContents(snapshot));
   const [previous] = earlier;
-  if (!latest || !previous || !isNew(latest.name)) return { deletions: [] };
+  if (!latest || !previous || !isNew(latest.name)) return { deletions: [], paths: new Map() };
 
   // Two snapshots are always compared with the latest snapshot, however old they are: its predecessor, and
   // the last snapshot that was already checked. Otherwise, a deletion during an outage of more than a day
@@ -88,6 +90,7 @@ export async function checkForMassDeletion(
   const isComplete = current !== undefined && manifests.some(({ name }) => name === lastChecked.name);
   return {
     deletions: current ? findMassDeletions(manifests, current, ignoredEngines) : [],
+    paths: new Map(Object.entries(current?.mounts ?? {})),
     notCompared: isComplete ? undefined : lastChecked.name,
   };
 }

@@ -90,6 +90,21 @@ it('finds no mass deletion in snapshots from a newer server, but in the next one
   expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
 });
 
+it('names the engine of a recorded mass deletion once sys/mounts becomes readable', async () => {
+  const clock = new FakeClock();
+  const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+  const fixture = await createClusterFixture([destinationOf(aws)], { clock });
+  fixture.vault.archive = archiveWith(100);
+  await runHours(fixture, 0.5);
+  fixture.vault.archive = archiveWith(3);
+  await runHours(fixture, 1);
+  expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
+
+  fixture.vault.mounts = new Map([[MOUNT, 'secret/']]);
+  await runHours(fixture, 1);
+  expect(lossesIn(fixture)).toEqual(['12:00 secret/ 100 > 3']);
+});
+
 describe('the last snapshot before a mass deletion', () => {
   it.each([
     { hours: 2, isStateLost: false },

@@ -91,8 +91,8 @@ function describeWithoutProblems(state: ClusterState, now: Date): Pick<ClusterSu
 
   const latest = lastSnapshot(visible);
   if (!latest) {
-    const reason = visible.length > 0 ? 'there is no snapshot yet' : state.reason;
-    return { level: 'waiting', sentence: hiddenNote ?? reason };
+    const sentence = visible.length > 0 ? 'there is no snapshot yet' : (hiddenNote ?? state.reason);
+    return { level: 'waiting', sentence };
   }
 
   const age = formatDuration(now.getTime() - Date.parse(latest.taken_at));

@@ -629,6 +629,16 @@ describe('the summary', () => {
     [
       {
         role: 'standby',
+        destinations: [
+          exampleDestination('s3', { snapshots: [] }),
+          exampleDestination('disk', { is_per_node: true }),
+        ],
+      },
+      'Waiting: there is no snapshot yet',
+    ],
+    [
+      {
+        role: 'standby',
         destinations: [exampleDestination('s3'), exampleDestination('disk', { is_per_node: true })],
       },
       'All good: latest snapshot 12 min old, 1 destination up to date, only the leader can see the snapshots at disk',

@@ -24,6 +24,6 @@ export function runInTestContext<Result>(context: TestContext, test: () => Promi
 }
 
 /** Defines a concurrent test in which `onTestFinished` works. */
-export function itConcurrent(name: string, test: () => Promise<void>): void {
-  it.concurrent(name, (context) => runInTestContext(context, test));
+export function itConcurrent(name: string, test: () => Promise<void>, timeoutMs?: number): void {
+  it.concurrent(name, (context) => runInTestContext(context, test), timeoutMs);
 }

@@ -4,7 +4,8 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { expect } from 'vitest';
 import {
   clusterNameOf,
@@ -17,19 +18,20 @@ import { itConcurrent, onTestFinished } from '../../../support/helpers/test-end.
 import { until } from '../../../support/helpers/wait.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { serverBinary, VAULT } from '../../../support/servers/install/binaries.ts';
+import { healthyVoters, startCluster, type VaultCluster } from '../../../support/servers/vault/cluster.ts';
+import { isLeader } from '../../../support/servers/vault/vault.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
 const binary = await serverBinary(VAULT);
 const BUSY_AUTOPILOT = { binary, hasAutopilot: true, autopilotUpdateInterval: '1us' };
 const HINT_TIMEOUT_MS = 300_000;
+/** The nodes have long timeouts, so they need up to three minutes to notice that their leader is gone. */
+const ELECTION_TIMEOUT_MS = 600_000;
+const CLUSTER_TEST_TIMEOUT_MS = 1_800_000;
 
-/**
- * Runs a command until it suggests a restart, checks that the server's log is as the command describes it,
- * and restarts the server. Returns the result of the command, and the restarted server. That one runs without
- * autopilot, so that the next restore cannot deadlock, too.
- */
-async function runAndFollowHint(node: VaultNode, args: readonly string[]) {
+/** Starts a command, and waits until it suggests a restart or ends. `ended` resolves with its result. */
+async function runUntilHint(node: VaultNode, args: readonly string[]) {
   const [program, main] = BUNDLE_COMMAND;
   const env = { PATH: process.env.PATH, VAULT_ADDR: node.address, VAULT_TOKEN: node.rootToken };
   const command = spawn(program, [main, ...args], { env, stdio: ['ignore', 'pipe', 'pipe'] });
@@ -40,11 +42,25 @@ async function runAndFollowHint(node: VaultNode, args: readonly string[]) {
 
   const hasHintOrEnded = async () => output.includes('still waiting') || command.exitCode !== null;
   await until('the hint', hasHintOrEnded, HINT_TIMEOUT_MS);
+  return { outputSoFar: output, ended: closed.then(([code]) => ({ code, output })) };
+}
+
+/** Checks that the command names this server, and that its log is as the command describes it. */
+async function expectDeadlock(node: VaultNode, output: string): Promise<void> {
   expect(output).toContain(
     `still waiting for ${node.address}. If its log has "pre-seal teardown starting" but no "pre-seal teardown complete" after that, it is stuck: kill it and start it again`,
   );
   const teardowns = (await readFile(node.logFile, 'utf8')).match(/pre-seal teardown \w+/g);
   expect(teardowns?.at(-1)).toBe('pre-seal teardown starting');
+}
+
+/**
+ * Runs a command until it suggests a restart, and restarts the server. Returns the result of the command, and
+ * the restarted server. That one runs without autopilot, so that the next restore cannot deadlock, too.
+ */
+async function runAndFollowHint(node: VaultNode, args: readonly string[]) {
+  const { outputSoFar, ended } = await runUntilHint(node, args);
+  await expectDeadlock(node, outputSoFar);
 
   await node.kill();
   const restarted = new VaultNode({ ...node.settings, env: { VAULT_RAFT_AUTOPILOT_DISABLE: '1' } });
@@ -52,8 +68,7 @@ async function runAndFollowHint(node: VaultNode, args: readonly string[]) {
   onTestFinished(() => restarted.kill());
   await restarted.start();
 
-  const [code] = await closed;
-  return { code, output, restarted };
+  return { ...(await ended), restarted };
 }
 
 itConcurrent('"restore" suggests a restart if Vault deadlocks, and works the next time', async () => {
@@ -96,3 +111,81 @@ itConcurrent('"bootstrap" suggests a restart if Vault deadlocks, and works the n
   expect(secondRun.code, secondRun.stderr).toBe(0);
   expect(await secretOf(restarted)).toBe('kept');
 });
+
+itConcurrent(
+  'the advice for a deadlock restores all nodes of a cluster with standbys',
+  async () => {
+    const cluster = await startCluster(3, { binary, leaderAutopilotInterval: '1us' });
+    onTestFinished(() => cluster.remove());
+    const firstLeader = await cluster.leader();
+    await mountSecret(firstLeader);
+    await firstLeader.write('app/secret', { value: 'before' });
+    // As on most hosts, the configuration has no unseal keys.
+    const fixture = await createRecoveryFixture(firstLeader, { recovery: undefined });
+    await fixture.take();
+    const args = ['restore', '--config', fixture.config, '--confirm', await clusterNameOf(firstLeader)];
+
+    // The deadlock is a race. In rare cases, the first leader escapes it, or the next leader runs into it, too.
+    for (const wanted of ['deadlocked', 'restored'])
+      while ((await restoreAndFollowAdvice(cluster, args)) !== wanted);
+
+    const leader = await cluster.leader();
+    expect(await secretOf(leader)).toBe('before');
+    const restoredIndex = await appliedIndexOf(leader);
+    for (const node of cluster.nodes)
+      await node.until('the restored data', async () => (await appliedIndexOf(node)) >= restoredIndex);
+    await leader.until('three healthy voters', async () => (await healthyVoters(leader)) === 3);
+
+    // A standby forwards requests to the leader, so it only shows its own data once it is alone.
+    const standbys = await cluster.followers();
+    for (const node of cluster.nodes) await node.kill();
+    for (const node of standbys) {
+      await startAlone(node);
+      expect(await secretOf(node)).toBe('before');
+    }
+  },
+  CLUSTER_TEST_TIMEOUT_MS,
+);
+
+/** Changes the secret, and runs `restore`. If the leader deadlocks, this does what docs/recover.md says. */
+async function restoreAndFollowAdvice(cluster: VaultCluster, args: readonly string[]) {
+  const leader = await cluster.leader();
+  const standbys = await cluster.followers();
+  await leader.write('app/secret', { value: 'after' });
+  const { outputSoFar, ended } = await runUntilHint(leader, args);
+  if (!outputSoFar.includes('still waiting')) {
+    const { code, output } = await ended;
+    expect(code, output).toBe(0);
+    return 'restored';
+  }
+
+  await expectDeadlock(leader, outputSoFar);
+  const hasStandbyTakenOver = async () => (await Promise.all(standbys.map(isLeader))).includes(true);
+  expect(await hasStandbyTakenOver()).toBe(false);
+  await leader.kill();
+  // With Vault's default timeouts, a standby takes over before anyone has typed the unseal keys.
+  await until('a standby to take over', hasStandbyTakenOver, ELECTION_TIMEOUT_MS);
+  Object.assign(leader.settings, { autopilotUpdateInterval: undefined });
+  await leader.start();
+  await leader.unseal();
+
+  const { code, output } = await ended;
+  expect(code, output).toBe(5);
+  expect(output).toContain('nothing was changed: it did not apply the snapshot');
+  expect(await secretOf(await cluster.leader())).toBe('after');
+  return 'deadlocked';
+}
+
+async function appliedIndexOf(node: VaultNode): Promise<number> {
+  return Number((await node.request('GET', 'sys/leader')).json.raft_applied_index);
+}
+
+/** Starts a stopped node as a cluster of one. */
+async function startAlone(node: VaultNode): Promise<void> {
+  const { dir, nodeId, ip, clusterPort } = node.settings;
+  const peers = [{ id: nodeId, address: `${ip}:${clusterPort}` }];
+  await writeFile(join(dir, 'raft', 'peers.json'), JSON.stringify(peers));
+  Object.assign(node.settings, { performanceMultiplier: 1, env: { VAULT_RAFT_AUTOPILOT_DISABLE: '1' } });
+  await node.start();
+  await node.unseal();
+}

@@ -66,7 +66,7 @@ describe('restore with a three-node cluster', () => {
 
   beforeAll(async () => {
     // Autopilot only runs on the leader, where it occasionally makes Vault deadlock during a restore. OpenBao
-    // keeps it. deadlock.nightly.test.ts provokes that deadlock on a single node.
+    // keeps it. deadlock.nightly.test.ts provokes that deadlock.
     cluster = await startCluster(3, { ...CLUSTER_OPTIONS, leaderHasAutopilot: TESTED_SERVER === OPENBAO });
     leader = await cluster.leader();
     clusterName = await clusterNameOf(leader);

@@ -14,6 +14,8 @@ export interface ClusterOptions
   readonly tls?: ServerTls;
   /** Whether the first node runs autopilot. Without it, the other nodes can vote as soon as they join. */
   readonly leaderHasAutopilot?: boolean;
+  /** How often the first node's autopilot updates its state. */
+  readonly leaderAutopilotInterval?: string;
   /**
    * Whether all nodes have short timeouts from the start, for a test that crashes them again and again. The test
    * must then expect an election at any time.
@@ -110,7 +112,10 @@ export async function startCluster(size = 3, options: ClusterOptions = {}): Prom
       server_stabilization_time: '1s',
       max_trailing_logs: 100_000,
     });
-    const first = await startEmptyVault(optionsOf(1));
+    const first = await startEmptyVault({
+      ...optionsOf(1),
+      autopilotUpdateInterval: options.leaderAutopilotInterval,
+    });
     nodes.unshift(first);
     await join(first, founder, tls);
     await founder.until('a second voter', async () => (await healthyVoters(founder)) === 2);
@@ -161,7 +166,7 @@ async function join(node: VaultNode, leader: VaultNode, tls: ServerTls | undefin
 }
 
 /** Counts the voters that the leader considers healthy. */
-async function healthyVoters(node: VaultNode): Promise<number> {
+export async function healthyVoters(node: VaultNode): Promise<number> {
   const { json } = await node.request('GET', 'sys/storage/raft/autopilot/state', undefined, node.rootToken);
   const { servers = {} } = (json.data ?? {}) as {
     readonly servers?: Readonly<Record<string, { readonly healthy: boolean; readonly status: string }>>;

@@ -35,7 +35,7 @@ export interface VaultOptions {
    * default, because Vault 1.21 can deadlock if autopilot runs during a restore.
    */
   readonly hasAutopilot?: boolean;
-  readonly autopilotUpdateInterval?: string;
+  readonly autopilotUpdateInterval?: string | undefined;
   readonly extraConfig?: string;
   readonly listener?: string;
   /** The path of the server binary. By default, it is that of `TESTED_SERVER`. */

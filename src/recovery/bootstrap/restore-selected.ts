@@ -11,6 +11,7 @@ import { splitHostPort } from '../sandbox/isolation.ts';
 import { tryConnect } from '../sandbox/require-isolation.ts';
 import { type CandidateList, findCandidates, type SnapshotSelector } from '../select/candidates.ts';
 import { type ChoiceRules, type Snapshot, withSnapshot } from '../select/choose.ts';
+import { findDeletionWarning } from '../select/deletion-warning.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import {
   bootstrapServer,
@@ -69,6 +70,8 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
       checkSoftware: makeProductCheck(verified, options),
     });
     if (!existsSync(progressPath)) await checkSourceCluster(job, verified);
+    const warning = await findDeletionWarning(verified, options, recovery.signal);
+    if (warning) recovery.print(`${warning.message}; ${warning.fix}`);
 
     const withKeys = await getKeys(recovery, verified);
     const snapshot = await unlockSnapshot(withKeys, verified);

@@ -21,6 +21,7 @@ import { RecoveryServer } from '../recovery-server.ts';
 import { confirmThreshold, type ThresholdRules } from '../secrets/threshold.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
 import { type Snapshot, withSnapshot } from '../select/choose.ts';
+import { findDeletionWarning } from '../select/deletion-warning.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { checkGuards, type Guard, requirePermissions } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';
@@ -75,6 +76,7 @@ export interface RestorePlan {
   readonly snapshot: Snapshot;
   readonly target: RestoreTarget;
   readonly guards: readonly Guard[];
+  readonly deletionWarning: Note | undefined;
 }
 
 export interface CompletedRestore {
@@ -122,7 +124,8 @@ export async function restoreCluster(offline: Recovery, request: RestoreRequest)
       skipsSafetySnapshot,
       hasDestination: recovery.destinations.length > 0,
     });
-    const plan = { snapshot, target, guards };
+    const deletionWarning = await findDeletionWarning(snapshot, options, recovery.signal);
+    const plan = { snapshot, target, guards, deletionWarning };
     if (guards.some(({ error }) => error)) return { state: 'refused', plan };
     await requirePermissions(target, { isDryRun, skipsSafetySnapshot }, recovery);
 

@@ -8,6 +8,7 @@
 // - `candidates.ts` lists the candidates, and `usable.ts` says which snapshots qualify and why others are
 //   skipped.
 // - `warning-signs.ts` detects a snapshot that might be forged, or from a clone of the cluster.
+// - `deletion-warning.ts` detects that the latest snapshot is from after a mass deletion.
 // - `proven-damage.ts` decides whether an unattended recovery can fall back to an older snapshot.
 // - `newer-elsewhere.ts` and `unseen-leader.ts` detect that another node might have a more recent snapshot.
 //   They use `live-canary.ts` and `on-schedule.ts`.

@@ -9,7 +9,7 @@ import { SnapshotDirectory } from '../../../support/catalog/snapshot-directory.t
 import { itConcurrent } from '../../../support/helpers/test-end.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
-import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 
 /** Starts a cluster with a canary and a filled secrets engine, and takes the snapshot to restore. */
 async function createFixture() {
@@ -106,5 +106,38 @@ describe.concurrent('a restore', () => {
     await host.accept('mass-deletion');
     await host.untilStatus('no problem', ({ problems }) => problems.length === 0);
     await stopDaemon(daemon);
+  });
+});
+
+describe.concurrent('after a mass deletion', () => {
+  itConcurrent('"restore" names the last good snapshot before it asks, until "accept"', async () => {
+    const { engine, host, source } = await createFixture();
+    await engine.deleteSecrets();
+    const latest = await host.takeSnapshot();
+
+    const { stderr } = await host.runInteractively(['restore'], () => 'no');
+    expect(stderr).toContain(`${latest}: was taken after a mass deletion in Vault: `);
+    expect(stderr).toContain(`add --snapshot ${source}`);
+    expect(stderr).toContain('nothing was changed');
+
+    const dryRun = async (...flags: readonly string[]) =>
+      (await host.run('restore', '--dry-run', ...flags)).problems;
+    expect(await dryRun()).toMatchObject([{ fix: expect.stringContaining(source) }]);
+    expect(await dryRun('--snapshot', source)).toEqual([]);
+    await host.accept('mass-deletion');
+    expect(await dryRun()).toEqual([]);
+  });
+
+  itConcurrent('"bootstrap" names the last good snapshot', async () => {
+    const { vault, engine, host, source } = await createFixture();
+    await engine.deleteSecrets();
+    await host.takeSnapshot();
+    await vault.kill();
+    await host.configure({ addr: (await emptyVaultForTest()).address });
+
+    const { code, stderr } = await host.run('bootstrap', '--dry-run');
+
+    expect(code, stderr).toBe(0);
+    expect(stderr).toContain(`add --snapshot ${source}`);
   });
 });

@@ -1,0 +1,45 @@
+// The daemon keeps taking snapshots after a mass deletion in Vault. So the latest snapshot, which `restore` and
+// `bootstrap` use by default, can lack the very secrets that the operator wants back.
+
+import type { Note } from '../../base/note.ts';
+import { readCatalog } from '../../catalog/catalog-file.ts';
+import { listSnapshots } from '../../catalog/listing.ts';
+import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
+import { ignoreFailure } from '../../errors.ts';
+import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
+import type { SnapshotSelector } from './candidates.ts';
+import type { Snapshot } from './choose.ts';
+
+/**
+ * Returns a warning if the snapshot was chosen by default, and is from after a mass deletion that nobody has
+ * accepted. An unreadable catalog causes no error, because it must not prevent a recovery.
+ */
+export async function findDeletionWarning(
+  { name, destination }: Snapshot,
+  selector: SnapshotSelector,
+  signal: AbortSignal,
+): Promise<Note | undefined> {
+  if (selector.snapshot || selector.before || !destination) return undefined;
+  const recorded = (await ignoreFailure(readMassDeletions(destination, signal), signal)) ?? [];
+  const deletions = recorded.filter((deletion) => deletion.name < name);
+  if (deletions.length === 0) return undefined;
+
+  const goodNames = deletions.map((deletion) => deletion.name).sort();
+  const oldest = goodNames[0];
+  const latest = goodNames.at(-1);
+  const alternative =
+    oldest === latest ? '' : `. If the secrets were deleted in several steps, use ${oldest}`;
+  return {
+    message: `${name}: was taken after a mass deletion in Vault: ${describeMassDeletions(deletions).join(', ')}`,
+    fix: `for the last snapshot from before the deletion, add --snapshot ${latest}${alternative}`,
+  };
+}
+
+async function readMassDeletions(
+  folder: SnapshotFolder,
+  signal: AbortSignal,
+): Promise<readonly MassDeletion[]> {
+  const listing = await listSnapshots(folder, { clusterId: undefined, limit: 1 }, signal);
+  const reading = await readCatalog(folder, listing, { seen: [] }, signal);
+  return reading.result === 'read' ? reading.catalog.losses : [];
+}

@@ -19,11 +19,13 @@ function* checkToken(state: ClusterState): Generator<ProblemDraft> {
   if (expiresAt) {
     const expires = expiresAt <= state.at ? 'has expired' : `expires at ${formatTime(new Date(expiresAt))}`;
     yield draftProblem('token', failure, { prefix: `Vault token on ${node} ${expires}: ` });
-  } else if (role === 'standby') {
-    // A standby that cannot log in is reported, because it can become the leader at any time. The leader
-    // needs no such problem, because its failed snapshots already show the cause.
-    yield draftProblem('token', failure, { prefix: `${node} cannot log in to Vault: ` });
+    return;
   }
+  // If a snapshot has failed first, its problem already shows the cause. A snapshot that fails later does not
+  // replace this problem, because the alert would then be resolved while the login still fails.
+  const snapshotFailure = role === 'leader' ? state.jobs.snapshot?.failure : undefined;
+  if (snapshotFailure && snapshotFailure.since <= vault.token_failure.since) return;
+  yield draftProblem('token', failure, { prefix: `${node} cannot log in to Vault: ` });
 }
 
 /** This uses the time of the last check, because a credential might have been replaced since then. */

@@ -466,6 +466,30 @@ describe('the list of problems', () => {
       { role: 'standby', vault: { ...VAULT, token_expires_at: undefined, token_failure: ACCESS_DENIED } },
       [`attention token: vault-1 cannot log in to Vault: ${ACCESS_DENIED.message}`],
     ],
+    [
+      'a leader that cannot log in, before its next snapshot is due',
+      { vault: { ...VAULT, token_expires_at: undefined, token_failure: ACCESS_DENIED } },
+      [`attention token: vault-1 cannot log in to Vault: ${ACCESS_DENIED.message}`],
+    ],
+    [
+      'only the failed snapshot if it was the first sign that a leader cannot log in',
+      {
+        vault: { ...VAULT, token_expires_at: undefined, token_failure: { ...ACCESS_DENIED, since: ago(0) } },
+        jobs: { snapshot: exampleJob({ failure: ACCESS_DENIED }) },
+      },
+      [`failing snapshots: no new snapshot since 2026-03-30 11:48:00Z: ${ACCESS_DENIED.message}`],
+    ],
+    [
+      'that a leader still cannot log in when its next snapshot has failed',
+      {
+        vault: { ...VAULT, token_expires_at: undefined, token_failure: ACCESS_DENIED },
+        jobs: { snapshot: exampleJob({ failure: { ...ACCESS_DENIED, since: ago(0) } }) },
+      },
+      [
+        `failing snapshots: no new snapshot since 2026-03-30 11:48:00Z: ${ACCESS_DENIED.message}`,
+        `attention token: vault-1 cannot log in to Vault: ${ACCESS_DENIED.message}`,
+      ],
+    ],
     ['no token that expires soon but can be renewed', { vault: { ...VAULT, token_expires_at: ago(-1) } }, []],
     ['no clock skew of a minute', { vault: { ...VAULT, skew_ms: MINUTE_MS } }, []],
     [

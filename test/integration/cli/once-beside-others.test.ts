@@ -78,7 +78,7 @@ describe('--once beside a daemon', () => {
     expect(await fixture.stored()).toHaveLength(3);
   });
 
-  it('exits with 3 if a snapshot is missing', async () => {
+  it('exits with 3 if a snapshot is missing, and logs why', async () => {
     const { fixture } = await startLeader();
     for (let count = 0; count < 2; count++) await fixture.call(['snapshot']);
     await rm(join(fixture.folderOf('local'), (await fixture.stored())[1]!));
@@ -89,6 +89,9 @@ describe('--once beside a daemon', () => {
       rows: [{ at: 'local' }],
       problems: [{ code: 'snapshot_missing' }],
     });
+    expect((await fixture.call(['--once'])).stderr).toMatch(
+      / error exiting with 3: local: .* missing.* event=once_failed .*fix=/,
+    );
   });
 
   it.each([

@@ -246,6 +246,17 @@ describe('recover', () => {
     expect(problems[0]?.fix ?? '').toContain(fix);
   });
 
+  it('names the missing permission if the token cannot see the secrets engine', async () => {
+    const fixture = await createRecoveryFixture(node);
+    const { auth } = await node.write('auth/token/create', { policies: ['default'] });
+    const env = { VAULT_TOKEN: Object(auth).client_token };
+    const { problems } = await fixture.call(
+      ['recover', 'secret/db', '--json', '--config', fixture.config],
+      env,
+    );
+    expect(problems[0]?.fix).toContain('that your token has permission to read it');
+  });
+
   it('recovers a lost value if only its metadata is left', async () => {
     /** Lists all paths below this one in the server's storage. */
     const listStorage = async (path: string): Promise<readonly string[]> => {

@@ -50,7 +50,9 @@ export async function sendControlRequest(
     if (cause instanceof SnapshotError) throw cause;
     if (isFileSystemError(cause, 'ENOENT', 'ENOTDIR', 'ECONNREFUSED')) return undefined;
     const reason = isFileSystemError(cause) ? reasonOf(cause) : 'the daemon stopped before it responded';
-    const denied = isFileSystemError(cause, 'EACCES') && { advice: 'run this command with sudo' };
+    // Without access to the directory, it is unknown whether a daemon runs there at all.
+    const advice = 'run this command with sudo. If you run the daemon as your own user, start it first';
+    const denied = isFileSystemError(cause, 'EACCES') && { advice };
     throw new SnapshotError('no_daemon', `${socketPath}: ${reason}`, { cause, ...denied });
   }
   const failure = tryParse(FailureResponse, response);

@@ -2,7 +2,7 @@
 // address for the status page and the metrics.
 
 import { once } from 'node:events';
-import { readFile, rename, stat, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, rename, stat, writeFile } from 'node:fs/promises';
 import { type IncomingMessage, type OutgoingHttpHeaders, type RequestOptions, request } from 'node:http';
 import { request as requestTls } from 'node:https';
 import { connect, createServer, type Socket } from 'node:net';
@@ -162,6 +162,19 @@ describe('a command', () => {
   it('gets no response if no daemon is running', async () => {
     const { socketPath } = await createService();
     expect(await sendControlRequest(socketPath, 'GET', '/status', NEVER_ABORTED)).toBeUndefined();
+  });
+
+  it("suggests sudo, or starting your own daemon, if the directory is another user's", async () => {
+    const directory = join(await scratchDirectory(), 'state');
+    await mkdir(directory, { mode: 0o600 });
+    if (process.geteuid?.() === 0) {
+      process.seteuid?.('nobody');
+      onTestFinished(() => process.seteuid?.(0));
+    }
+    const response = sendControlRequest(controlSocketPath(directory), 'GET', '/status', NEVER_ABORTED);
+    await expect(response).rejects.toMatchObject({
+      advice: 'run this command with sudo. If you run the daemon as your own user, start it first',
+    });
   });
 
   it('fails right away if the daemon exits', async () => {

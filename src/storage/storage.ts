@@ -80,7 +80,7 @@ export class Storage {
     if (!Number.isNaN(skewMs)) this.skewMs = skewMs;
   }
 
-  locate(key: ObjectKey): string {
+  locate(key: ObjectKey | KeyPrefix): string {
     return this.#driver?.locate(key) ?? `${this.name}: ${key}`;
   }
 

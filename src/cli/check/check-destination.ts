@@ -40,9 +40,15 @@ export async function checkDestination(
       collectProofs(cluster, destination, signal),
     );
   } catch (thrown) {
-    const error = toExpectedError(thrown, stop);
+    const error = withLocation(toExpectedError(thrown, stop), destination);
     return [{ check: name, proof: 'access', result: 'FAIL', error }];
   }
+}
+
+/** If a destination is unavailable, its URL says more than the name of the probe. */
+function withLocation(error: SnapshotError, { storage, prefix }: Destination): SnapshotError {
+  if (error.code !== 'storage_unavailable' || error.path === undefined) return error;
+  return error.reworded({ path: storage.locate(prefix) });
 }
 
 async function collectProofs(

@@ -227,6 +227,20 @@ describe('check', () => {
     expect(await readdir(fixture.folderOf('local'))).toEqual(['manifests']);
   });
 
+  it('names the host of a destination that is unreachable', async () => {
+    const aws_storage = {
+      s3_bucket: 'b',
+      s3_endpoint: 'http://127.0.0.1:1',
+      access_key_id: 'a',
+      secret_access_key: 'b',
+    };
+    const fixture = await createCliFixture({
+      settings: { addr: (await startFakeLeader()).address, aws_storage },
+    });
+    const { stdout } = await fixture.call(['check']);
+    expect(stdout).toContain('aws: http://127.0.0.1:1/b/raft_snapshots/: connection refused');
+  });
+
   it('fails to send a test alert if no webhook or email address is configured', async () => {
     const fixture = await createCliFixture({ settings: { addr: (await startFakeLeader()).address } });
     const { code, problems } = await runJson(fixture, 'check', '--send-alert');

@@ -35,7 +35,7 @@ const STUCK_HINT_DELAY_MS = 2 * MINUTE_MS;
 
 const STUCK_HINT =
   'If its log has "pre-seal teardown starting" but no "pre-seal teardown complete" after that, ' +
-  'it is stuck: kill it and start it again';
+  'it is stuck: stop it with "kill -9" and start it again';
 const REMOVED_ADVICE =
   'stop the server and empty its data directory. ' +
   'Block its connections to the source cluster, start it, and run this again';

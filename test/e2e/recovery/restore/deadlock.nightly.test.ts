@@ -28,9 +28,22 @@ const BUSY_AUTOPILOT = { binary, hasAutopilot: true, autopilotUpdateInterval: '1
 const HINT_TIMEOUT_MS = 300_000;
 /** The nodes have long timeouts, so they need up to three minutes to notice that their leader is gone. */
 const ELECTION_TIMEOUT_MS = 600_000;
-const CLUSTER_TEST_TIMEOUT_MS = 1_800_000;
+const TEST_TIMEOUT_MS = 1_800_000;
+const MAX_ATTEMPTS = 30;
 
-/** Starts a command, and waits until it suggests a restart or ends. `ended` resolves with its result. */
+/** The deadlock is a race, which Vault often escapes on a busy machine. Unlike `until`, this retries no errors. */
+async function repeatUntil<Result>(what: string, attempt: () => Promise<Result | undefined | false>) {
+  for (let count = 0; count < MAX_ATTEMPTS; count++) {
+    const result = await attempt();
+    if (result) return result;
+  }
+  throw new Error(`no ${what} in ${MAX_ATTEMPTS} attempts`);
+}
+
+/**
+ * Runs a command until it suggests a restart, and checks that the server's log is as the command describes it.
+ * `ended` resolves with the command's result. Returns undefined if the command succeeds without a deadlock.
+ */
 async function runUntilHint(node: VaultNode, args: readonly string[]) {
   const [program, main] = BUNDLE_COMMAND;
   const env = { PATH: process.env.PATH, VAULT_ADDR: node.address, VAULT_TOKEN: node.rootToken };
@@ -42,16 +55,13 @@ async function runUntilHint(node: VaultNode, args: readonly string[]) {
 
   const hasHintOrEnded = async () => output.includes('still waiting') || command.exitCode !== null;
   await until('the hint', hasHintOrEnded, HINT_TIMEOUT_MS);
-  return { outputSoFar: output, ended: closed.then(([code]) => ({ code, output })) };
-}
-
-/** Checks that the command names this server, and that its log is as the command describes it. */
-async function expectDeadlock(node: VaultNode, output: string): Promise<void> {
+  if (command.exitCode === 0) return undefined;
   expect(output).toContain(
-    `still waiting for ${node.address}. If its log has "pre-seal teardown starting" but no "pre-seal teardown complete" after that, it is stuck: kill it and start it again`,
+    `still waiting for ${node.address}. If its log has "pre-seal teardown starting" but no "pre-seal teardown complete" after that, it is stuck: stop it with "kill -9" and start it again`,
   );
   const teardowns = (await readFile(node.logFile, 'utf8')).match(/pre-seal teardown \w+/g);
   expect(teardowns?.at(-1)).toBe('pre-seal teardown starting');
+  return { ended: closed.then(([code]) => ({ code, output })) };
 }
 
 /**
@@ -59,8 +69,8 @@ async function expectDeadlock(node: VaultNode, output: string): Promise<void> {
  * the restarted server. That one runs without autopilot, so that the next restore cannot deadlock, too.
  */
 async function runAndFollowHint(node: VaultNode, args: readonly string[]) {
-  const { outputSoFar, ended } = await runUntilHint(node, args);
-  await expectDeadlock(node, outputSoFar);
+  const waiting = await runUntilHint(node, args);
+  if (!waiting) return undefined;
 
   await node.kill();
   const restarted = new VaultNode({ ...node.settings, env: { VAULT_RAFT_AUTOPILOT_DISABLE: '1' } });
@@ -68,49 +78,63 @@ async function runAndFollowHint(node: VaultNode, args: readonly string[]) {
   onTestFinished(() => restarted.kill());
   await restarted.start();
 
-  return { ...(await ended), restarted };
+  return { ...(await waiting.ended), restarted };
 }
 
-itConcurrent('"restore" suggests a restart if Vault deadlocks, and works the next time', async () => {
-  const node = await vaultForTest(BUSY_AUTOPILOT);
-  await mountSecret(node);
-  await node.write('app/secret', { value: 'before' });
-  const fixture = await createRecoveryFixture(node);
-  await fixture.take();
-  await node.write('app/secret', { value: 'after' });
-  const flags = ['--confirm', await clusterNameOf(node)];
+itConcurrent(
+  '"restore" suggests a restart if Vault deadlocks, and works the next time',
+  async () => {
+    const node = await vaultForTest(BUSY_AUTOPILOT);
+    await mountSecret(node);
+    await node.write('app/secret', { value: 'before' });
+    const fixture = await createRecoveryFixture(node);
+    await fixture.take();
+    const flags = ['--confirm', await clusterNameOf(node)];
 
-  const args = ['restore', '--config', fixture.config, ...flags];
-  const { code, output, restarted } = await runAndFollowHint(node, args);
-  expect(code, output).toBe(5);
-  expect(output).toContain('nothing was changed: it did not apply the snapshot');
-  expect(await secretOf(restarted)).toBe('after');
+    const args = ['restore', '--config', fixture.config, ...flags];
+    const { code, output, restarted } = await repeatUntil('deadlock', async () => {
+      await node.write('app/secret', { value: 'after' });
+      return await runAndFollowHint(node, args);
+    });
+    expect(code, output).toBe(5);
+    expect(output).toContain('nothing was changed: it did not apply the snapshot');
+    expect(await secretOf(restarted)).toBe('after');
 
-  // The first run has stored a safety snapshot, but the same command must still restore the older one.
-  const secondRun = await runRestore(fixture, ...flags);
-  expect(secondRun.code, secondRun.stderr).toBe(0);
-  expect(await secretOf(restarted)).toBe('before');
-});
+    // The first run has stored a safety snapshot, but the same command must still restore the older one.
+    const secondRun = await runRestore(fixture, ...flags);
+    expect(secondRun.code, secondRun.stderr).toBe(0);
+    expect(await secretOf(restarted)).toBe('before');
+  },
+  TEST_TIMEOUT_MS,
+);
 
-itConcurrent('"bootstrap" suggests a restart if Vault deadlocks, and works the next time', async () => {
-  const source = await vaultForTest({ binary });
-  await mountSecret(source);
-  await source.write('app/secret', { value: 'kept' });
-  const sourceHost = await createRecoveryFixture(source);
-  await sourceHost.take();
-  const node = await emptyVaultForTest({ ...BUSY_AUTOPILOT, nodeId: 'new' });
-  node.adopt(source);
-  const fixture = await createRecoveryFixture(node, { local_storage: { path: sourceHost.destination } });
+itConcurrent(
+  '"bootstrap" suggests a restart if Vault deadlocks, and works the next time',
+  async () => {
+    const source = await vaultForTest({ binary });
+    await mountSecret(source);
+    await source.write('app/secret', { value: 'kept' });
+    const sourceHost = await createRecoveryFixture(source);
+    await sourceHost.take();
 
-  const args = ['bootstrap', '--config', fixture.config];
-  const { code, output, restarted } = await runAndFollowHint(node, args);
-  expect(code, output).not.toBe(0);
-  expect(output).toContain('did not apply the snapshot');
+    const { code, output, restarted, runAgain } = await repeatUntil('deadlock', async () => {
+      const node = await emptyVaultForTest({ ...BUSY_AUTOPILOT, nodeId: 'new' });
+      node.adopt(source);
+      const fixture = await createRecoveryFixture(node, { local_storage: { path: sourceHost.destination } });
+      const args = ['bootstrap', '--config', fixture.config];
+      const result = await runAndFollowHint(node, args);
+      if (!result) await node.kill();
+      return result && { ...result, runAgain: () => fixture.call(args) };
+    });
+    expect(code, output).not.toBe(0);
+    expect(output).toContain('did not apply the snapshot');
 
-  const secondRun = await fixture.call(args);
-  expect(secondRun.code, secondRun.stderr).toBe(0);
-  expect(await secretOf(restarted)).toBe('kept');
-});
+    const secondRun = await runAgain();
+    expect(secondRun.code, secondRun.stderr).toBe(0);
+    expect(await secretOf(restarted)).toBe('kept');
+  },
+  TEST_TIMEOUT_MS,
+);
 
 itConcurrent(
   'the advice for a deadlock restores all nodes of a cluster with standbys',
@@ -125,9 +149,9 @@ itConcurrent(
     await fixture.take();
     const args = ['restore', '--config', fixture.config, '--confirm', await clusterNameOf(firstLeader)];
 
-    // The deadlock is a race. In rare cases, the first leader escapes it, or the next leader runs into it, too.
-    for (const wanted of ['deadlocked', 'restored'])
-      while ((await restoreAndFollowAdvice(cluster, args)) !== wanted);
+    await repeatUntil('deadlock', async () => (await restoreAndFollowAdvice(cluster, args)) === 'deadlocked');
+    // The next leader runs autopilot as usual, so in rare cases, it deadlocks, too.
+    await repeatUntil('restore', async () => (await restoreAndFollowAdvice(cluster, args)) === 'restored');
 
     const leader = await cluster.leader();
     expect(await secretOf(leader)).toBe('before');
@@ -144,7 +168,7 @@ itConcurrent(
       expect(await secretOf(node)).toBe('before');
     }
   },
-  CLUSTER_TEST_TIMEOUT_MS,
+  TEST_TIMEOUT_MS,
 );
 
 /** Changes the secret, and runs `restore`. If the leader deadlocks, this does what docs/recover.md says. */
@@ -152,14 +176,9 @@ async function restoreAndFollowAdvice(cluster: VaultCluster, args: readonly stri
   const leader = await cluster.leader();
   const standbys = await cluster.followers();
   await leader.write('app/secret', { value: 'after' });
-  const { outputSoFar, ended } = await runUntilHint(leader, args);
-  if (!outputSoFar.includes('still waiting')) {
-    const { code, output } = await ended;
-    expect(code, output).toBe(0);
-    return 'restored';
-  }
+  const waiting = await runUntilHint(leader, args);
+  if (!waiting) return 'restored';
 
-  await expectDeadlock(leader, outputSoFar);
   const hasStandbyTakenOver = async () => (await Promise.all(standbys.map(isLeader))).includes(true);
   expect(await hasStandbyTakenOver()).toBe(false);
   await leader.kill();
@@ -169,7 +188,7 @@ async function restoreAndFollowAdvice(cluster: VaultCluster, args: readonly stri
   await leader.start();
   await leader.unseal();
 
-  const { code, output } = await ended;
+  const { code, output } = await waiting.ended;
   expect(code, output).toBe(5);
   expect(output).toContain('nothing was changed: it did not apply the snapshot');
   expect(await secretOf(await cluster.leader())).toBe('after');

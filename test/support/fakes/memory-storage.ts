@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto';
-import type { ObjectKey } from '../../../src/base/object-key.ts';
 import { abortReason, SnapshotError } from '../../../src/errors.ts';
 import type { Driver, PutOptions, StoredObject } from '../../../src/storage/contract.ts';
 import { findDriver } from '../../../src/storage/drivers/drivers.ts';
@@ -94,7 +93,7 @@ export class MemoryStorage extends Storage {
     driver.resolve(wrap(driverOf(this, options)));
   }
 
-  override locate(key: ObjectKey): string {
+  override locate(key: string): string {
     return `memory://${this.name}/${key}`;
   }
 

@@ -8,7 +8,7 @@ import type { Driver } from '../../../src/storage/contract.ts';
  */
 export function confineDriver(driver: Driver, root: KeyPrefix): Driver {
   const { idleTimeoutMs, canCopy, checksum, close, lockedUntil, sweep } = driver;
-  const fullKey = (key: ObjectKey) => joinKey(root, key);
+  const fullKey = (key: ObjectKey | KeyPrefix) => joinKey(root, key);
   const fullPrefix = (prefix: KeyPrefix) => keyPrefix(`${root}${prefix}`);
   return {
     ...(idleTimeoutMs !== undefined && { idleTimeoutMs: idleTimeoutMs }),

@@ -91,8 +91,9 @@ function describeWithoutProblems(state: ClusterState, now: Date): Pick<ClusterSu
 
   const latest = lastSnapshot(visible);
   if (!latest) {
-    const sentence = visible.length > 0 ? 'there is no snapshot yet' : (hiddenNote ?? state.reason);
-    return { level: 'waiting', sentence };
+    if (visible.length === 0) return { level: 'waiting', sentence: hiddenNote ?? state.reason };
+    const where = hiddenNote ? ` at ${listNames(visible.map(({ name }) => name))}` : '';
+    return { level: 'waiting', sentence: `there is no snapshot${where} yet` };
   }
 
   const age = formatDuration(now.getTime() - Date.parse(latest.taken_at));

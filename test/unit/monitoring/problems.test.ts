@@ -658,7 +658,7 @@ describe('the summary', () => {
           exampleDestination('disk', { is_per_node: true }),
         ],
       },
-      'Waiting: there is no snapshot yet',
+      'Waiting: there is no snapshot at s3 yet',
     ],
     [
       {

@@ -1,4 +1,4 @@
-// One daemon backs up many clusters. They are all the same real server, so all snapshots are due in the same
+// One daemon backs up many clusters. They are all the same real server, and all snapshots are due in the same
 // second. The script exits with 1 if a cluster misses an interval.
 //
 // Usage, after `npm run build:binary`: node test/endurance/bench/fleet.ts [clusters [minutes [executable]]]
@@ -42,7 +42,8 @@ try {
     clusters_dir,
     role_id,
     secret_id,
-    frequency: `${INTERVAL_SECONDS}s`,
+    // With a cron schedule, two versions that run side by side take the same number of snapshots.
+    frequency: `*/${INTERVAL_SECONDS / 60} * * * *`,
     retain: 2,
     spool_path: join(scratch, 'state'),
     log: { format: 'json' },

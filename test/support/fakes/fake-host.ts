@@ -65,7 +65,7 @@ export class FakeHost implements Host {
   };
   readonly readLine = async (): Promise<string | undefined> => this.#lines.shift();
   readonly isAlive = (): boolean => false;
-  readonly tuneGarbageCollector = (): void => undefined;
+  readonly optimizeForMemory = (): void => undefined;
   readonly on = (signal: Signal, handler: () => void): void => {
     this.#handlers.set(signal, [...(this.#handlers.get(signal) ?? []), handler]);
   };

@@ -30,7 +30,7 @@ export function adviseForMissing(
     const nextStep = adviseVersions(destination, state) ?? 'so look for a backup of this destination';
     search = advise`no other destination has ${hasCopies ? 'the others' : 'a copy'}, ${nextStep}`;
   }
-  return deferToDaemon(hasCopies ? advise`${copy}; ${search}` : search, state);
+  return mentionUnseenCopies(hasCopies ? advise`${copy}; ${search}` : search, destination, state);
 }
 
 export function adviseForDamaged(
@@ -59,7 +59,7 @@ export function adviseForDamaged(
     const lastResort =
       copies > 0 ? advise`${copy} to get ${copies} back, and ${accept}` : advise`${remove}, and ${accept}`;
     const advice = advise`${lack}. ${recheck}. Only if the damage remains, ${investigate}, ${lastResort}`;
-    return deferToDaemon(advice, state);
+    return mentionUnseenCopies(advice, destination, state);
   }
 
   if (copies === names.length)
@@ -68,17 +68,24 @@ export function adviseForDamaged(
     copies === 0
       ? advise`no other destination has an intact copy: ${investigate}. Then ${remove}, and ${accept}`
       : advise`${copy} to get ${copies} back. No other destination has the others, so ${accept} after that`;
-  return deferToDaemon(advice, state);
+  return mentionUnseenCopies(advice, destination, state);
 }
 
 /**
- * Puts the daemon's fix first if a watcher finds no copy. A watcher often knows only some of the daemon's
- * destinations, and never sees the disks of the Vault nodes.
+ * Sends the operator to other hosts first, if they might have a copy that this host cannot see. A watcher often
+ * knows only some of the daemon's destinations. And a node's disk only has the snapshots that this node took.
  */
-function deferToDaemon(advice: Advice, state: ClusterState): Advice {
-  if (!isWatcherService(state)) return advice;
-  return advise`if the daemon also reports this, follow its fix, because it might have a copy that the watcher
-    cannot see. Otherwise, ${advice}`;
+function mentionUnseenCopies(advice: Advice, destination: DestinationState, state: ClusterState): Advice {
+  if (isWatcherService(state))
+    return advise`if the daemon also reports this, follow its fix, because it might have a copy that the watcher
+      cannot see. Otherwise, ${advice}`;
+  if (isLocal(destination) || !state.destinations.some(isLocal)) return advice;
+  return advise`run ${cli('status')} on any other nodes, and follow their fix if they have a copy on their disk.
+    Otherwise, ${advice}`;
+}
+
+function isLocal({ kind }: DestinationState): boolean {
+  return findDriver(kind)?.isLocal === true;
 }
 
 /**
@@ -110,9 +117,8 @@ function adviseVersions(
  * mounted comes first, because the `repair` would write to the wrong disk.
  */
 export function addOtherCauses(repair: Advice, destination: DestinationState, state: ClusterState): Advice {
-  const { kind, location } = destination;
-  const first = findDriver(kind)?.isLocal
-    ? advise`if the disk of ${location} is not mounted, mount it. Otherwise, ${repair}`
+  const first = isLocal(destination)
+    ? advise`if the disk of ${destination.location} is not mounted, mount it. Otherwise, ${repair}`
     : repair;
   const accept = advise`If they were deleted on purpose, run ${acceptCommand('missing', [destination], state)}`;
   const declare =

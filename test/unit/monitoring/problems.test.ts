@@ -568,6 +568,19 @@ describe('the list of problems', () => {
     ).toHaveLength(2);
   });
 
+  it("says that another node's disk might have a copy of a bucket's snapshot", () => {
+    const destinations = [
+      exampleDestination('s3', {
+        kind: 'aws',
+        missing: [exampleSnapshot(8 * HOUR_MS).name],
+        snapshots: [exampleSnapshot(1), oldSnapshot('damaged')],
+      }),
+      exampleDestination('disk', { kind: 'local' }),
+    ];
+    const fix = expect.stringMatching(/^run "vault-snapshotd status --cluster prod-eu" on any other nodes, /);
+    expect(findProblems(exampleState({ destinations }), NOW)).toMatchObject([{ fix }, { fix }]);
+  });
+
   it('says on a watcher that the daemon might have a copy, and uses the configuration of the watcher', () => {
     const missing = [exampleSnapshot(8 * HOUR_MS).name];
     const s3 = exampleDestination('s3', { kind: 'aws', missing });

@@ -71,7 +71,7 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
     });
     if (!existsSync(progressPath)) await checkSourceCluster(job, verified);
     const warning = await findDeletionWarning(verified, options, recovery.signal);
-    if (warning) recovery.print(`${warning.message}; ${warning.fix}`);
+    if (warning) await warnAndConfirm(job, warning.message, warning.fix);
 
     const withKeys = await getKeys(recovery, verified);
     const snapshot = await unlockSnapshot(withKeys, verified);
@@ -152,7 +152,7 @@ const CONNECT_TIMEOUT_MS = 2_000;
  * cluster. Right after it is unsealed, a clone forwards its clients' requests, even writes, to the original
  * cluster's leader. With `--sidecar`, this throws instead of warning.
  */
-async function checkSourceCluster({ recovery, options }: BootstrapJob, { summary }: Snapshot): Promise<void> {
+async function checkSourceCluster(job: BootstrapJob, { summary }: Snapshot): Promise<void> {
   const addresses = summary.meta.servers.flatMap(({ address = [] }) => address);
   const outcomes = await Promise.all(
     addresses.map((address) => tryConnect(splitHostPort(address), CONNECT_TIMEOUT_MS)),
@@ -161,12 +161,21 @@ async function checkSourceCluster({ recovery, options }: BootstrapJob, { summary
   if (!runningNodes) return;
 
   const fact = `the source cluster still runs at ${runningNodes}`;
-  if (options.sidecar)
+  if (job.options.sidecar)
     throw new SnapshotError('refused', fact, {
       advice: "let this node join that cluster. If you want a clone, block this node's connections to it",
     });
   const advice = "block the new server's connections to the source cluster, and keep clients away from it";
-  recovery.print(`${fact}, and could get writes to the clone: ${advice}`);
+  await warnAndConfirm(job, `${fact}, and could get writes to the clone`, advice);
+}
+
+/** Prints a warning. If there is an operator to ask, the bootstrap only continues with their confirmation. */
+async function warnAndConfirm(
+  { recovery, options }: BootstrapJob,
+  warning: string,
+  advice: string,
+): Promise<void> {
+  recovery.print(`${warning}: ${advice}`);
   if (options.dryRun || recovery.confirm === undefined) return;
   if (!(await recovery.confirm('Continue?'))) throw new SnapshotError('refused', 'not confirmed', { advice });
 }

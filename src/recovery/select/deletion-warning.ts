@@ -18,20 +18,22 @@ export async function findDeletionWarning(
   { name, destination }: Snapshot,
   selector: SnapshotSelector,
   signal: AbortSignal,
-): Promise<Note | undefined> {
+): Promise<(Note & { readonly fix: string }) | undefined> {
   if (selector.snapshot || selector.before || !destination) return undefined;
   const recorded = (await ignoreFailure(readMassDeletions(destination, signal), signal)) ?? [];
   const deletions = recorded.filter((deletion) => deletion.name < name);
   if (deletions.length === 0) return undefined;
 
-  const goodNames = deletions.map((deletion) => deletion.name).sort();
-  const oldest = goodNames[0];
-  const latest = goodNames.at(-1);
+  const oldestFirst = deletions.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  const oldest = oldestFirst[0]!.name;
+  // Each engine has its own last good snapshot, and only the oldest of those has the secrets of all engines.
+  const lastGoodByMount = new Map(oldestFirst.map((deletion) => [deletion.mount, deletion.name]));
+  const [lastGood] = [...lastGoodByMount.values()].sort();
   const alternative =
-    oldest === latest ? '' : `. If the secrets were deleted in several steps, use ${oldest}`;
+    oldest === lastGood ? '' : `. If the secrets were deleted in several steps, use ${oldest}`;
   return {
     message: `${name}: was taken after a mass deletion in Vault: ${describeMassDeletions(deletions).join(', ')}`,
-    fix: `for the last snapshot from before the deletion, add --snapshot ${latest}${alternative}`,
+    fix: `for the last snapshot from before the deletion, add --snapshot ${lastGood}${alternative}`,
   };
 }
 

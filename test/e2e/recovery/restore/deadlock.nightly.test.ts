@@ -94,7 +94,9 @@ itConcurrent(
     const args = ['restore', '--config', fixture.config, ...flags];
     const { code, output, restarted } = await repeatUntil('deadlock', async () => {
       await node.write('app/secret', { value: 'after' });
-      return await runAndFollowHint(node, args);
+      const deadlocked = await runAndFollowHint(node, args);
+      if (!deadlocked) expect(await secretOf(node)).toBe('before');
+      return deadlocked;
     });
     expect(code, output).toBe(5);
     expect(output).toContain('nothing was changed: it did not apply the snapshot');

@@ -128,7 +128,21 @@ describe.concurrent('after a mass deletion', () => {
     expect(await dryRun()).toEqual([]);
   });
 
-  itConcurrent('"bootstrap" names the last good snapshot', async () => {
+  itConcurrent('"restore" names a snapshot that has the secrets of all affected engines', async () => {
+    const { vault, engine, host } = await createFixture();
+    const secondEngine = await createEngine(vault);
+    const complete = await host.takeSnapshot();
+    for (const { deleteSecrets } of [engine, secondEngine]) {
+      await deleteSecrets();
+      await host.takeSnapshot();
+    }
+
+    const { problems } = await host.run('restore', '--dry-run');
+
+    expect(problems).toMatchObject([{ fix: expect.stringContaining(`add --snapshot ${complete}`) }]);
+  });
+
+  itConcurrent('"bootstrap" names the last good snapshot, and asks before it continues', async () => {
     const { vault, engine, host, source } = await createFixture();
     await engine.deleteSecrets();
     await host.takeSnapshot();
@@ -139,5 +153,8 @@ describe.concurrent('after a mass deletion', () => {
 
     expect(code, stderr).toBe(0);
     expect(stderr).toContain(`add --snapshot ${source}`);
+
+    const declined = await host.runInteractively(['bootstrap'], () => 'no');
+    expect(declined.stderr).toContain('not confirmed');
   });
 });

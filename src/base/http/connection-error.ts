@@ -26,7 +26,7 @@ const MEANINGS: readonly Meaning[] = [
     /SELF_SIGNED_CERT|^UNABLE_TO_|^CERT_SIGNATURE_FAILURE$/,
     'the certificate was signed by an unknown CA',
     (caCertKey) =>
-      `set "${caCertKey}" to the CA that signed the certificate. If a proxy intercepts TLS, use its CA`,
+      `set "${caCertKey}" to the CA that signed the certificate, on every host. If a proxy intercepts TLS, use its CA`,
   ],
   [/^(EPROTO$|ERR_(SSL|TLS)_)/, 'TLS handshake failed', 'check the scheme and port of the URL'],
   [/^PROXY_UNREACHABLE$/, 'the proxy does not respond', 'check HTTPS_PROXY, and the network in between'],

@@ -13,7 +13,7 @@ it.each([
   [
     'SELF_SIGNED_CERT_IN_CHAIN',
     'the certificate was signed by an unknown CA',
-    'set "tls.ca_cert" to the CA that signed the certificate. If a proxy intercepts TLS, use its CA',
+    'set "tls.ca_cert" to the CA that signed the certificate, on every host. If a proxy intercepts TLS, use its CA',
   ],
   [
     'ERR_TLS_CERT_ALTNAME_INVALID',

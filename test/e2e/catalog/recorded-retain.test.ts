@@ -19,6 +19,14 @@ async function createFixture() {
   return { directory, host, names: await host.takeSnapshots(3) };
 }
 
+/** Creates a standby with `retain: 3` for the cluster whose snapshots are in this directory. */
+async function createStandby(directory: SnapshotDirectory) {
+  const [name] = await directory.snapshots();
+  const { cluster_id: id } = await directory.readRecord(`${name}.json`);
+  const { address: addr } = await startFakeLeader(STANDBY_RESPONSES);
+  return await ProgramHost.create(vault, { ...directory.settings(), retain: 3, addr, cluster: { id } });
+}
+
 describe.concurrent('"retain"', () => {
   itConcurrent('applies after two days if it keeps less, and says so once without an alert', async () => {
     const { directory, host } = await createFixture();
@@ -70,15 +78,8 @@ describe.concurrent('"retain"', () => {
   });
 
   itConcurrent('does not apply if it keeps less on the leader, and a standby contradicts it', async () => {
-    const { directory, host, names } = await createFixture();
-    const { cluster_id: id } = await directory.readRecord(`${names[0]}.json`);
-    const { address: addr } = await startFakeLeader(STANDBY_RESPONSES);
-    const standby = await ProgramHost.create(vault, {
-      ...directory.settings(),
-      retain: 3,
-      addr,
-      cluster: { id },
-    });
+    const { directory, host } = await createFixture();
+    const standby = await createStandby(directory);
     await host.configure({ retain: 1 });
     await host.takeSnapshot();
 
@@ -87,6 +88,19 @@ describe.concurrent('"retain"', () => {
     host.clock.offsetMs = 0;
     await host.takeSnapshot();
     expect(await directory.snapshots()).toHaveLength(3);
+  });
+
+  itConcurrent('deletes nothing on a standby that contradicts it', async () => {
+    const { directory, host } = await createFixture();
+    // This pin has expired when the standby runs, so retention would delete the snapshot.
+    await host.run('snapshot', '--keep', '1d');
+    await host.configure({ retain: 1 });
+    await host.takeSnapshots(3);
+    const standby = await createStandby(directory);
+
+    expect((await standby.run('--once')).stderr).toContain('"event":"retain_differs"');
+
+    expect(await directory.snapshots()).toHaveLength(4);
   });
 });
 

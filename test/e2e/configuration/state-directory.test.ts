@@ -14,6 +14,7 @@ import {
 } from '../../support/fixtures/program-fixture.ts';
 import { runInProcess } from '../../support/program/in-process.ts';
 import { runProgram, startProgram } from '../../support/program/program.ts';
+import { FaultProxy } from '../../support/proxies/fault-proxy.ts';
 
 const { vault, role } = await sharedVault();
 
@@ -35,6 +36,24 @@ it('saves its state and its alerts, and exits so that it is restarted', async ()
 
   const next = await runProgram(['--once', '--config', fixture.config]);
   expect(next).toMatchObject({ code: 0, stderr: expect.stringMatching(/resolved: .* the daemon exits/) });
+});
+
+it('also sends that alert if it is waiting for Vault at that moment', async () => {
+  const proxy = await FaultProxy.start('vault', vault.address);
+  onTestFinished(() => proxy.stop());
+  const { fixture, program } = await startIdleDaemon(proxy.address, role);
+  const asked = Promise.withResolvers<void>();
+  proxy.interfere = () => {
+    asked.resolve();
+    return 'silence';
+  };
+  program.signal('SIGUSR1');
+  await asked.promise;
+
+  await removeDirectory(fixture.state);
+
+  await program.line(/ error no more snapshots: the daemon exits, .* event=problem /);
+  expect((await program.ended).code).toBe(74);
 });
 
 it('exits without an alert in Kubernetes, even if only its socket is deleted', async () => {

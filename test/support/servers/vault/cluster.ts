@@ -89,7 +89,10 @@ export class VaultCluster {
   }
 }
 
-/** Starts a cluster, and waits until all nodes are unsealed and can vote. The first node is the leader. */
+/**
+ * Starts a cluster, and waits until all nodes are unsealed and can vote. Without `hasElections`, the first node is
+ * the leader.
+ */
 export async function startCluster(size = 3, options: ClusterOptions = {}): Promise<VaultCluster> {
   const { leaderHasAutopilot = size > 1, hasElections = false, tls } = options;
   const optionsOf = (number: number) => ({
@@ -128,10 +131,11 @@ export async function startCluster(size = 3, options: ClusterOptions = {}): Prom
     for (let number = 3; number <= size; number++) {
       const node = await startEmptyVault(optionsOf(number));
       nodes.push(node);
-      await join(node, first, tls);
+      // With short timeouts, the restart of the only other voter can have caused an election.
+      await join(node, await cluster.leader(), tls);
     }
-    if (leaderHasAutopilot)
-      await first.until(`${size} healthy voters`, async () => (await healthyVoters(first)) === size);
+    const areAllHealthy = async () => (await healthyVoters(await cluster.leader())) === size;
+    if (leaderHasAutopilot) await first.until(`${size} healthy voters`, areAllHealthy);
     return cluster;
   } catch (error) {
     await cluster.remove();

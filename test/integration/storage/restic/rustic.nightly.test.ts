@@ -13,6 +13,7 @@ import { startArchiveTier } from '../../../support/fakes/s3/archive-tier.ts';
 import { NOBODY } from '../../../support/helpers/child.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { sha256Hex } from '../../../support/helpers/sha256.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { RESTIC, RUSTIC, serverBinary } from '../../../support/servers/install/binaries.ts';
 import { makeRepository } from '../../../support/servers/storage/restic.ts';
 import { makeSplitRepository } from '../../../support/servers/storage/rustic.ts';
@@ -161,13 +162,17 @@ describe('rustic with a hot repository', () => {
   });
 
   it('runs as the owner of its directory if root uses it', async () => {
-    const { directory, repository, open } = await createFixture();
+    const { directory, repository } = await createFixture();
     for (const path of ['', ...(await readdir(directory, { recursive: true }))])
       await chown(join(directory, path), NOBODY, NOBODY);
     // That user might not be able to reach the cache of the tests.
     const binary = join(directory, 'rustic');
     await cp(rustic, binary);
-    await put(open({ binary }), 'catalog', { key: CATALOG, role: 'other' });
+    const destination = resticAt(directory, { ...repository.settings(), binary });
+    await put(openStorage({ ...destination, rootCommand: BUNDLE_COMMAND }), 'catalog', {
+      key: CATALOG,
+      role: 'other',
+    });
     const [file = ''] = await readdir(join(repository.hot, 'snapshots'));
     expect((await stat(join(repository.hot, 'snapshots', file))).uid).toBe(NOBODY);
   });

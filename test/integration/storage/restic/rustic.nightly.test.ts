@@ -3,7 +3,7 @@
 // part is on SeaweedFS.
 
 import { randomBytes } from 'node:crypto';
-import { chown, cp, mkdtemp, readdir, rename, rm, stat, writeFile } from 'node:fs/promises';
+import { chmod, chown, cp, mkdtemp, readdir, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
@@ -165,8 +165,10 @@ describe('rustic with a hot repository', () => {
     const { directory, repository } = await createFixture();
     for (const path of ['', ...(await readdir(directory, { recursive: true }))])
       await chown(join(directory, path), NOBODY, NOBODY);
-    // That user might not be able to reach the cache of the tests.
-    const binary = join(directory, 'rustic');
+    // That user might not be able to reach the cache of the tests, and must not be able to change the program.
+    const programs = await scratchDirectory();
+    await chmod(programs, 0o755);
+    const binary = join(programs, 'rustic');
     await cp(rustic, binary);
     const destination = resticAt(directory, { ...repository.settings(), binary });
     await put(openStorage({ ...destination, rootCommand: BUNDLE_COMMAND }), 'catalog', {

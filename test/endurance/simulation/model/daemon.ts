@@ -70,7 +70,7 @@ export function startSimulatedDaemon(
       isOurs: host.cloned === undefined,
       hasArchiveTier: () => cluster.archived.has(location),
       onManifest: (manifest) => observer.onSnapshot(host, destination, manifest),
-      onRetention: () => cluster.retainHistoryAt(host, destination).use(host.settings),
+      onRetention: () => cluster.retainHistoryAt(host, destination).use(host.appliedSettings),
       onDelete: (name) => observer.onDelete(host, destination, name),
       isDead: () => isDead,
     };
@@ -164,6 +164,7 @@ function partsOf(
 ): ReplaceableParts {
   return {
     openCluster(loaded, options) {
+      host.appliedSettings = host.settings;
       const opened = DEFAULT_PARTS.openCluster(loaded, options);
       for (const { storage } of opened.cluster.destinations)
         skipTimeouts(storage, accessTo(host.locationOf(storage.name)));

@@ -38,6 +38,8 @@ export class SimulatedHost {
   name: string;
   /** The settings of the running daemon. */
   settings: SimulationSettings;
+  /** The settings that the daemon has last applied. They lag behind `settings` until it has handled a reload. */
+  appliedSettings: SimulationSettings;
   /** A `retain` that replaces the cluster's, from the next start or reload on. */
   wrongRetain: Pick<SimulationSettings, 'last' | 'daily'> | undefined;
   /** Whether the last reload had an invalid configuration. */
@@ -66,6 +68,7 @@ export class SimulatedHost {
     this.isWatcher = hostIndex === NODE_COUNT;
     this.name = this.isWatcher ? 'watcher' : `vault-${hostIndex}`;
     this.settings = cluster.settings;
+    this.appliedSettings = cluster.settings;
     this.#cluster = cluster;
     this.#observer = observer;
     this.#home = home;

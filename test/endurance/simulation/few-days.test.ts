@@ -68,6 +68,22 @@ it('reports the mass deletions around restores that are refused, applied and kil
   expect(await simulate({ life: 'faulty', days: 0.6, seed: 4, events })).toEqual([]);
 });
 
+it('may update an open alert with the same numbers if the restored secrets are deleted again', async () => {
+  const events = ['2.5 delete kv-1 100 0', '5 restore 2', '6.5 delete kv-1 100 0'];
+  expect(await simulate({ life: 'faulty', days: 0.4, seed: 4, events })).toEqual([]);
+});
+
+it('may keep an alert open if the bucket fails before a host has seen the acceptance there', async () => {
+  const events = [
+    '0.5 delete kv-1 100 0',
+    '3 accept disk 0 mass-deletion',
+    '3 restart 3 120',
+    '4.35 accept near 2 mass-deletion',
+    '4.4 break near refuses 180',
+  ];
+  expect(await simulate({ life: 'faulty', days: 0.4, seed: 4, events })).toEqual([]);
+});
+
 it('pins the last snapshot before "accept clone" if a slow deletion is under way', async () => {
   const events = [
     '1 configure 4 7 0 near',

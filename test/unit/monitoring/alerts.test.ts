@@ -23,6 +23,7 @@ import {
   exampleState,
   NOW,
 } from '../../support/fixtures/example-states.ts';
+import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 
 /**
@@ -463,6 +464,27 @@ it('sends no update if another destination records the same mass deletion later'
   for (const destinations of [[s3], [s3], [s3, gcs], [s3, gcs]])
     await notifier.notify([{ ...HEALTHY, destinations }]);
   expect(sent()).toEqual(['+ mass_deletion']);
+});
+
+it('sends no update for a restore, but one if the same secrets are deleted again after it', async () => {
+  const { notifier, sent } = await createFixture();
+  const manifest = { ...EXAMPLE_SUMMARY, reason: 'after a restore' } as const;
+  const restored = [exampleSnapshot(2 * HOUR_MS, { manifest })];
+  const checkTwice = async (snapshots: typeof restored, lossAgesInHours: readonly number[]) => {
+    const losses = lossAgesInHours.map((hours) => {
+      const { name } = exampleSnapshot(hours * HOUR_MS);
+      return { name, mount: 'secret/', before: 20, after: 0, unit: 'secrets' } as const;
+    });
+    const destinations = [exampleDestination('s3', { snapshots, catalog: exampleCatalog({ losses }) })];
+    for (let check = 0; check < 2; check++) await notifier.notify([{ ...HEALTHY, destinations }]);
+  };
+
+  await checkTwice([], [3]);
+  await checkTwice(restored, [3]);
+  expect(sent()).toEqual(['+ mass_deletion']);
+
+  await checkTwice(restored, [3, 1]);
+  expect(sent()).toEqual(['+ mass_deletion', 'update mass_deletion']);
 });
 
 it('sends no update about missing snapshots while a new location cannot be listed', async () => {

@@ -62,6 +62,9 @@ const RESOLVE_WITHIN_MS: Readonly<Record<string, number>> = {
 /** A host only sends an alert after two checks have found the problem. */
 const DELAY_MS = 3 * STEP_MS;
 
+/** A host lists each destination at least every 15 minutes, which takes two steps here. */
+const LISTING_INTERVAL_MS = 2 * STEP_MS;
+
 const isOutage = (fault: string) => ['refuses', 'hangs', 'down'].includes(fault);
 
 export class Alerts {
@@ -70,8 +73,8 @@ export class Alerts {
   readonly #open = new Map<SimulatedHost, Map<string, Alert>>();
   /** When someone was last alerted, by topic and subject. */
   readonly #reported = new Map<string, number>();
-  /** The acceptances and removals that have already explained an update. */
-  readonly #claimedNarrowings = new Set<string>();
+  /** The acceptances, removals and restores that have already explained an update. */
+  readonly #claimedReasons = new Set<string>();
   /** When an alert last ended that said that no destination gets snapshots. */
   #resolvedForAllMs = 0;
 
@@ -111,7 +114,7 @@ export class Alerts {
     const isSame = previous?.code === code && (topic === 'snapshots' || previous.message === message);
     const isRepeated = previous && isSame && !isEscalation && previous.firedMs > host.stateLostMs;
     if (isRepeated && nowMs - previous.remindedMs < DAY_MS - HOUR_MS) {
-      const isAllowed = kind === 'update' && this.#claimNarrowing(host, previous);
+      const isAllowed = kind === 'update' && this.#claimUpdateReason(host, previous);
       if (!isAllowed) this.#cluster.violate(`${host.name} repeats ${message}`);
     }
     if (!this.#isTrue(host, alert)) this.#cluster.violate(`${host.name} sends a false alert: ${message}`);
@@ -133,26 +136,29 @@ export class Alerts {
   }
 
   /**
-   * Returns the reasons why a destination might have dropped out of an alert about a mass deletion since it
-   * was sent: someone has accepted the deletion there, or has removed the destination. A host can take a while
-   * to notice, so the hour before the alert counts, too.
+   * Returns the reasons to update an alert about a mass deletion with the same message, but another fix:
+   *
+   * - Someone has accepted the deletion at one destination, or has removed it, and another still has it.
+   * - There was another mass deletion after a restore.
+   *
+   * A host can take a while to notice, so the hour before the alert counts, too.
    */
-  #findNarrowings(host: SimulatedHost, { topic, firedMs }: Alert): readonly string[] {
+  #findUpdateReasons(host: SimulatedHost, { topic, firedMs }: Alert): readonly string[] {
     if (topic !== 'mass_deletion') return [];
-    const { acceptedMs, removedMs } = this.#cluster;
-    return [...acceptedMs, ...removedMs]
-      .filter(([, ms]) => ms > firedMs - HOUR_MS)
-      .map(([subject, ms]) => `${host.hostIndex} ${subject} ${ms}`);
+    const { acceptedMs, removedMs, deletedAfterRestoreMs } = this.#cluster;
+    const isRecent = ([, ms]: readonly [string, number]) => ms > firedMs - HOUR_MS;
+    const narrowings = [...acceptedMs, ...removedMs]
+      .filter(isRecent)
+      .map(([subject, ms]) => `${subject} ${ms}`);
+    const restores = [...deletedAfterRestoreMs].filter(isRecent).map(([record]) => record);
+    return [...narrowings, ...restores].map((reason) => `${host.hostIndex} ${reason}`);
   }
 
-  /**
-   * Returns whether an alert may be updated with the same text, to say that another destination still has the
-   * mass deletion. Each acceptance or removal allows one such update.
-   */
-  #claimNarrowing(host: SimulatedHost, previous: Alert): boolean {
-    const narrowing = this.#findNarrowings(host, previous).find((id) => !this.#claimedNarrowings.has(id));
-    if (narrowing === undefined) return false;
-    this.#claimedNarrowings.add(narrowing);
+  /** Returns whether an alert may be updated with the same message. Each reason allows one such update. */
+  #claimUpdateReason(host: SimulatedHost, previous: Alert): boolean {
+    const reason = this.#findUpdateReasons(host, previous).find((id) => !this.#claimedReasons.has(id));
+    if (reason === undefined) return false;
+    this.#claimedReasons.add(reason);
     return true;
   }
 
@@ -367,10 +373,23 @@ export class Alerts {
     const isKnown = (subject: string) =>
       windowMs >= 0 || !this.#cluster.faultsWithin(host.stateLostMs - Date.now(), subject).some(isOutage);
     const knownSubjects = this.#subjectsOf(host, alert).filter(isKnown);
-    const problems = knownSubjects.map((subject) => `${alert.topic} ${subject}`);
-    return this.#cluster
-      .faultsWithin(windowMs, ...problems)
-      .some((how) => how === 'certain' || windowMs >= 0);
+    return knownSubjects.some((subject) => {
+      const problem = `${alert.topic} ${subject}`;
+      if (windowMs < 0) return this.#cluster.faultsWithin(windowMs, problem).includes('certain');
+      const unseenMs = this.#unseenMs(host, subject, windowMs);
+      return this.#cluster.faultsWithin(Math.max(windowMs, unseenMs), problem).length > 0;
+    });
+  }
+
+  /**
+   * Returns for how long the host might not have seen a destination that had an outage during the last
+   * `windowMs`, or else 0. The documentation says that an alert "stays open while a destination is unreachable".
+   */
+  #unseenMs(host: SimulatedHost, subject: string, windowMs: number): number {
+    const outage = this.#cluster.timedFaultsWithin(windowMs, subject).find(({ how }) => isOutage(how));
+    if (!outage) return 0;
+    const sinceMs = host.startedMs >= outage.fromMs ? Math.min(host.stoppedMs, outage.fromMs) : outage.fromMs;
+    return Date.now() - sinceMs + LISTING_INTERVAL_MS;
   }
 
   #hasMissingSnapshots(host: SimulatedHost, { destination }: Alert, windowMs: number): boolean {

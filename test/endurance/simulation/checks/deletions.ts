@@ -14,6 +14,8 @@ export class Deletions {
    * The snapshots to compare the next one with, latest first, by subject (see model/simulated-cluster.ts).
    */
   readonly #recentSnapshots = new Map<string, readonly Manifest[]>();
+  /** The names of the snapshots that have recorded a restore, oldest first. */
+  readonly #restoreRecords = new Set<string>();
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster;
@@ -30,6 +32,7 @@ export class Deletions {
     const { restoredAt, lastRestore } = contents;
     const isHidden = !host.knowsRestoreAt(destination);
     if (snapshot.reason === 'before a restore' || snapshot.raft_index < restoredAt) return;
+    if (snapshot.reason === 'after a restore') this.#restoreRecords.add(snapshot.name);
 
     const acceptedMs = this.#cluster.acceptedMs.get(subject) ?? 0;
     const isLater = (manifest: Manifest, ms: number) => Date.parse(manifest.taken_at) > ms;
@@ -60,6 +63,9 @@ export class Deletions {
       const countIn = (manifest: Manifest) => contents.recordsAt(manifest.raft_index)[engine]!;
       const isLost = (before: number) => before >= MIN_RECORDS && before > 2 * count;
       const hasMore = (manifest: Manifest) => isLost(countIn(manifest));
+      const beforeDeletion = (isHidden ? recent : sinceRestore).find(hasMore);
+      if (beforeDeletion) this.#noteIfAfterRestore(beforeDeletion);
+
       // Without the record of a restore, the data that it has removed looks like a mass deletion.
       if (isHidden && recent.some(hasMore))
         this.#cluster.break(`mass_deletion ${subject}`, 'possible', Number.POSITIVE_INFINITY);
@@ -85,5 +91,11 @@ export class Deletions {
       const heldNames = hasFuller ? certain.map(({ name }) => name) : names;
       this.#cluster.keep(subject, heldNames, Number.POSITIVE_INFINITY);
     }
+  }
+
+  /** Records a mass deletion of data that was still there after a restore, because that can update an alert. */
+  #noteIfAfterRestore(beforeDeletion: Manifest): void {
+    const record = [...this.#restoreRecords].findLast((name) => name <= beforeDeletion.name);
+    if (record) this.#cluster.deletedAfterRestoreMs.set(record, Date.now());
   }
 }

@@ -112,6 +112,8 @@ export class SimulatedCluster {
   readonly lost = new Map<string, readonly LostSnapshot[]>();
   /** When someone last accepted a mass deletion, by subject. */
   readonly acceptedMs = new Map<string, number>();
+  /** When a snapshot last showed a mass deletion that followed a restore, by the record of that restore. */
+  readonly deletedAfterRestoreMs = new Map<string, number>();
   /** When a bucket was last removed from the configuration, by subject. */
   readonly removedMs = new Map<string, number>();
   /** When someone last accepted a clone, and the latest snapshot in the catalog at that time, by subject. */
@@ -240,13 +242,17 @@ export class SimulatedCluster {
    * faults that have lasted at least this long.
    */
   faultsWithin(ms: number, ...subjects: readonly string[]): readonly string[] {
-    const faults = this.#faults.filter(
+    return this.timedFaultsWithin(ms, ...subjects).map(({ how }) => how);
+  }
+
+  /** Returns the same faults as `faultsWithin`, with their times, earliest first. */
+  timedFaultsWithin(ms: number, ...subjects: readonly string[]): readonly Fault[] {
+    return this.#faults.filter(
       ({ subject, fromMs, toMs }) =>
         subjects.includes(subject) &&
         toMs > Date.now() - Math.max(0, ms) &&
         fromMs <= Date.now() + Math.min(0, ms),
     );
-    return faults.map(({ how }) => how);
   }
 }
 

@@ -110,8 +110,7 @@ export class Breaks {
   /**
    * Without a canary, nothing shows a bootstrap onto the same raft IDs once the raft index has caught up.
    * That happens on the disk of a node that is only re-elected much later. The data that is gone then counts
-   * as
-   * a mass deletion, so it is accepted.
+   * as a mass deletion, so it is accepted.
    *
    * A canary doesn't help if the cluster is refreshed from an image that has a higher raft index and no
    * sequence numbers. A mass deletion that includes the canary looks exactly the same.

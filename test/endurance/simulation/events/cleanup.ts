@@ -34,11 +34,12 @@ export class Cleanup {
 
   /**
    * Starts a script from the days of the old agent, which keeps the latest snapshots and knows nothing about
-   * manifests.
+   * manifests. It honors the age that the operator has declared, because an earlier deletion must cause an alert.
    */
-  keepLatest(count: number): void {
+  keepLatest(count: number, expiresAfterMs: number): void {
     this.#run = (objects) => {
-      for (const { name } of simulatedSnapshotsIn(objects, false).slice(count)) this.#delete(objects, name);
+      for (const { name, storedMs } of simulatedSnapshotsIn(objects, false).slice(count))
+        if (Date.now() - storedMs >= expiresAfterMs) this.#delete(objects, name);
     };
   }
 

@@ -284,7 +284,7 @@ export class OrdinaryLife {
     // This is never a random event, because a rule deletes files in any order anyway.
     if (deleter === 'manifest')
       this.#cleanup.expireOneManifest(this.#cluster.bucketAt(this.#near.location), hours * HOUR_MS);
-    if (deleter === 'script') this.#cleanup.keepLatest(12);
+    if (deleter === 'script') this.#cleanup.keepLatest(12, hours * HOUR_MS);
     if (deleter === 'rule' || deleter === 'within') this.#cleanup.expireAfter(hours * HOUR_MS);
   }
 

@@ -106,6 +106,16 @@ it('reports a clone again if its latest snapshots were not among those that the 
   expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
 });
 
+it('may only record a break if the latest snapshot before it is from an accepted clone', async () => {
+  const events = ['1 configure 4 5 0 near', '8.3 clone other higher', '18.8 intrude near'];
+  expect(await simulate({ life: 'faulty', days: 1.1, seed: 4, events })).toEqual([]);
+});
+
+it('may report an overdue snapshot on a host that has not loaded a longer interval yet', async () => {
+  const events = ['0.5 configure 1 3 0 near', '3.72 break near refuses+full 25', '4.65 configure 2 3 0 near'];
+  expect(await simulate({ life: 'faulty', days: 0.25, seed: 4, events })).toEqual([]);
+});
+
 it('measures a slow mass deletion from the time when a clone was accepted', async () => {
   const events = ['2.5 intrude near', '8.4 delete pki-2 70 6', '9 accept near 0 clone'];
   expect(await simulate({ life: 'faulty', days: 1.5, seed: 1, events })).toEqual([]);

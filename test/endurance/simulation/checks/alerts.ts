@@ -426,12 +426,16 @@ export class Alerts {
   }
 
   #isOverdue({ topic }: Alert, latest: StoredSnapshot | undefined, windowMs = 0): boolean {
-    const everyMs = this.#cluster.intervalMs();
     // The clocks of the hosts differ by a few minutes. In doubt, the host is right.
     const skewMs = (Math.sign(windowMs) * HOUR_MS) / 4;
-    const graceMs = Math.min(HOUR_MS, everyMs / 2) - skewMs;
-    const dueMs = Math.floor((Date.now() - graceMs) / everyMs) * everyMs;
-    return topic === 'snapshots' && (latest?.takenMs ?? 0) - skewMs < dueMs;
+    // The interval can have changed during the window, and the hosts reload one after the other.
+    const candidates = windowMs > 0 ? this.#cluster.settingsWithin(windowMs) : [this.#cluster.settings];
+    return candidates.some(({ everyHours }) => {
+      const everyMs = everyHours * HOUR_MS;
+      const graceMs = Math.min(HOUR_MS, everyMs / 2) - skewMs;
+      const dueMs = Math.floor((Date.now() - graceMs) / everyMs) * everyMs;
+      return topic === 'snapshots' && (latest?.takenMs ?? 0) - skewMs < dueMs;
+    });
   }
 
   /** Returns the latest snapshot that the host can know about, among those that were stored by this time. */

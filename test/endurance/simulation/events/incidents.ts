@@ -43,6 +43,11 @@ export async function storeCloneSnapshots(destination: string, cluster: Simulate
   const [latest] = host.snapshotsAt(destination);
   if (!latest || !host.hasRunUndisturbed(HOUR_MS, destination)) return;
   const objects = host.objectsAt(destination);
+  // If an operator has accepted a clone without taking a snapshot first, that clone's history is the current one.
+  // The original's next snapshot is then only a break, because no recorded history returns.
+  const previous = simulatedSnapshotsIn(objects)[0]!;
+  const followsAcceptedClone =
+    !previous.isOurs && previous.name === cluster.acceptedClones.get(host.subjectOf(destination))?.latestName;
   const names: string[] = [];
   for (const node of CLONE_NODES) {
     const raft_servers = [{ id: node, voter: true }];
@@ -63,7 +68,8 @@ export async function storeCloneSnapshots(destination: string, cluster: Simulate
     const { latestName = '' } = cluster.acceptedClones.get(host.subjectOf(destination)) ?? {};
     return names.some((name) => name <= latestName);
   };
-  await expectAlert('clone', host, destination, cluster, () => isHiddenByRestore() || wasAccepted());
+  const isHidden = () => followsAcceptedClone || isHiddenByRestore() || wasAccepted();
+  await expectAlert('clone', host, destination, cluster, isHidden);
 }
 
 /**

@@ -37,7 +37,8 @@ function* generateTar(): Generator<Buffer> {
 }
 
 it('adds an emergency kit to an archive of more than 8 GiB, and verifies it', {
-  timeout: 900_000,
+  // This keeps a slow core busy for five minutes, and the other tests compete for that core.
+  timeout: 3_600_000,
 }, async () => {
   const archive = Readable.from(generateTar()).pipe(createGzip({ level: 0, chunkSize: 2 ** 20 }));
   const kit = new Map([['core/keyring', Buffer.from('from the kit')]]);

@@ -54,6 +54,7 @@ async function nextRun(daemon: RunningProgram, end: RegExp): Promise<string> {
   return await daemon.line(end);
 }
 
+// With `IS_FULL`, this starts thousands of runs, which takes ten minutes on a busy machine.
 it('leaves nothing behind if the snapshot is cut off at any position', async () => {
   await expectCleanFailures(({ length }) => {
     // The archives of the runs differ by a few bytes, so the offsets end 64 bytes early to be inside each of
@@ -66,7 +67,7 @@ it('leaves nothing behind if the snapshot is cut off at any position', async () 
       [{ kind: 'short', at: offset }, 'archive_corrupt'],
     ]);
   });
-});
+}, 3_600_000);
 
 it('leaves nothing behind if the snapshot was changed, even after the upload has started', async () => {
   await fillVault(vault, LARGE_BYTES);

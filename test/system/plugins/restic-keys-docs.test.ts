@@ -38,8 +38,9 @@ it('backs up with a password from Vault in a shell, with Vault Agent and with co
   for (const { commands = '', program, snapshots, issuedKeys } of jobs) {
     expect(commands).toContain(program);
     await runAsJob(commands);
-    expect(await listAsJson('restic snapshots'), program).toHaveLength(snapshots);
+    // Vault removes a key in the background, and restic fails if one disappears while it opens the repository.
     await until(`${issuedKeys} issued keys`, async () => (await countIssuedKeys()) === issuedKeys);
+    expect(await listAsJson('restic snapshots'), program).toHaveLength(snapshots);
   }
   expect(await readdir(jobDirectory)).not.toContain('password');
   for (const commands of otherBlocks) await runAsAdministrator(commands);

@@ -90,7 +90,7 @@ describe.concurrent('"retain"', () => {
     expect(await directory.snapshots()).toHaveLength(3);
   });
 
-  itConcurrent('deletes nothing on a standby that contradicts it', async () => {
+  itConcurrent('deletes nothing when a standby contradicts a rule that keeps less', async () => {
     const { directory, host } = await createFixture();
     // This pin has expired when the standby runs, so retention would delete the snapshot.
     await host.run('snapshot', '--keep', '1d');

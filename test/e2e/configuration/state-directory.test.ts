@@ -38,7 +38,7 @@ it('saves its state and its alerts, and exits so that it is restarted', async ()
   expect(next).toMatchObject({ code: 0, stderr: expect.stringMatching(/resolved: .* the daemon exits/) });
 });
 
-it('also sends that alert if it is waiting for Vault at that moment', async () => {
+it('sends an alert and exits if the directory is deleted during a check of Vault', async () => {
   const proxy = await FaultProxy.start('vault', vault.address);
   onTestFinished(() => proxy.stop());
   const { fixture, program } = await startIdleDaemon(proxy.address, role);

@@ -138,7 +138,8 @@ export class Alerts {
   /**
    * Returns the reasons to update an alert about a mass deletion with the same message, but another fix:
    *
-   * - Someone has accepted the deletion at one destination, or has removed it, and another still has it.
+   * - Someone has accepted the deletion at a destination, or has removed that destination. Another one still
+   *   has the deletion.
    * - There was another mass deletion after a restore.
    *
    * A host can take a while to notice, so the hour before the alert counts, too.

@@ -36,7 +36,7 @@ export class SimulatedHost {
   readonly #observer: Observer;
   readonly #home: string;
   name: string;
-  /** The settings of the running daemon. */
+  /** The settings in the last valid configuration file. */
   settings: SimulationSettings;
   /** The settings that the daemon has last applied. They lag behind `settings` until it has handled a reload. */
   appliedSettings: SimulationSettings;

@@ -9,9 +9,8 @@ import { installServer } from '../test/support/servers/install/install.ts';
 import { prepareNfpm } from './package/nfpm.ts';
 
 /**
- * Installs the servers that `npm test` needs. With `--debian`, it installs those for `test:slow` and
- * `test:debian`, and with `--all`, those for `test:full`. Prints their paths as JSON, unless `--quiet` is
- * given.
+ * Installs the servers that `npm test` needs. With `--debian`, it installs those for `.ci/run`, and with
+ * `--all`, those for `test:full`. Prints their paths as JSON, unless `--quiet` is given.
  */
 async function main(args: readonly string[]): Promise<void> {
   const stop = new AbortController();

@@ -17,6 +17,25 @@ export const summaryReporter: Reporter = {
   },
 };
 
+const PROGRESS_LINES = 10;
+
+/** Returns a vitest reporter that prints a line after each tenth of the files, instead of one for each file. */
+export function createProgressReporter(): Reporter {
+  let fileCount = 0;
+  let doneCount = 0;
+  return {
+    onTestRunStart(files) {
+      fileCount = files.length;
+      doneCount = 0;
+    },
+    onTestModuleEnd() {
+      doneCount += 1;
+      const isDue = doneCount % Math.ceil(fileCount / PROGRESS_LINES) === 0;
+      if (isDue && doneCount < fileCount) console.log(`${doneCount} of ${fileCount} test files done`);
+    },
+  };
+}
+
 /** Returns a vitest reporter that prints how often the run has started the program and each server. */
 export function createStartsReporter(): Reporter {
   // The shared servers are children of this process. The workers report their counts in each file's metadata.

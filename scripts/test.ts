@@ -1,54 +1,37 @@
-import { accessSync } from 'node:fs';
-import { CORE_TESTS } from './ci/groups.ts';
+import { parseCLI } from 'vitest/node';
 import { runNode } from './run.ts';
+import { FULL_VAULT_TESTS, NPM_TEST_FOLDERS } from './test-levels.ts';
 
 const VITEST = ['node_modules/vitest/vitest.mjs', 'run'];
 
-/** `--full` repeats these folders and files with HashiCorp Vault. */
-const SERVER_TESTS = [
-  'test/e2e/',
-  'test/system/docs/',
-  'test/system/disks/',
-  'test/system/systemd/',
-  'test/system/configuration/',
-  'test/system/fixes/',
-  'test/system/plugins/',
-  'test/system/protection/',
-  'test/system/recovery/',
-  'test/system/second-site/',
-  'test/system/packaging/completion',
-  'test/system/permissions/attempts',
-  'test/system/permissions/nameless-user',
-  'test/system/restic/restic-commands',
-  'test/system/storage/ftps-commands',
-  'test/endurance/kill-points/',
-  'test/endurance/memory',
-];
-
 /**
- * Builds the program, installs the servers and runs vitest. Without a flag, it runs the quick projects.
+ * Builds the program, installs the servers and runs vitest. There is one mode for each level of tests:
  *
- * - `--core` only runs the core tests.
- * - `--slow` runs the project `slow`, which does not need root.
- * - `--debian` runs the projects `slow` and `root`. If you name files, it also finds them in `quick`.
- * - `--full` runs all projects, and repeats the server tests with Vault.
+ * - Without a flag, it is `npm test`, and only runs tests that need neither root nor large servers.
+ * - `--debian` is for `.ci/run`, and also runs the slow and system tests.
+ * - `--full` is `npm run test:full`. It also runs the nightly tests, and repeats the server tests on Vault.
  *
- * All other arguments are passed to vitest.
+ * All other arguments, such as paths, are passed to vitest.
  */
 async function main(args: readonly string[]): Promise<number> {
   const isFull = args.includes('--full');
   const isOnDebian = args.includes('--debian');
-  const isSlow = args.includes('--slow');
-  const filters = args.filter((arg) => !['--full', '--debian', '--slow', '--core'].includes(arg));
-  if (args.includes('--core')) {
-    // Vitest would ignore the name of a file that was renamed.
-    for (const file of CORE_TESTS) accessSync(file);
-    filters.push(...CORE_TESTS);
-  }
+  const vitestArgs = args.filter((arg) => arg !== '--full' && arg !== '--debian');
+  const paths = parseCLI(['vitest', 'run', ...vitestArgs]).filter;
+  const withDefaultPaths = (defaults: readonly string[]) => [
+    ...(paths.length > 0 ? [] : defaults),
+    ...vitestArgs,
+  ];
+
+  // Vitest would silently ignore a path whose tests belong to a higher level.
+  const nightlyPath = paths.find((path) => path.includes('.nightly'));
+  if (nightlyPath && !isFull) return refusePath(nightlyPath, 'npm run test:full --');
+  const slowPath = paths.find((path) => /\.slow|test\/system\b/.test(path));
+  if (slowPath && !isFull && !isOnDebian) return refusePath(slowPath, '.ci/run');
 
   const servers = ['scripts/servers.ts', '--quiet'];
   if (isFull) servers.push('--all');
-  if (isOnDebian || isSlow) servers.push('--debian');
+  if (isOnDebian) servers.push('--debian');
   const setupCodes = await Promise.all([runNode(['scripts/build.ts']), runNode(servers)]);
   const setupFailure = setupCodes.find((code) => code !== 0);
   if (setupFailure) {
@@ -56,26 +39,26 @@ async function main(args: readonly string[]): Promise<number> {
     return setupFailure;
   }
 
-  if (isFull) return await runEverything(filters);
-  if (isSlow) return await runProjects(['slow'], filters);
-  if (!isOnDebian) return await runProjects(['quick*'], filters);
-  return await runProjects(filters.length > 0 ? ['quick*', 'slow', 'root'] : ['slow', 'root'], filters);
+  if (isFull) return await runEverything(vitestArgs, withDefaultPaths(FULL_VAULT_TESTS));
+  if (isOnDebian) return await runNode([...VITEST, '--project=!nightly', ...vitestArgs]);
+  return await runNode([...VITEST, '--project=quick*', ...withDefaultPaths(NPM_TEST_FOLDERS)]);
 }
 
-async function runProjects(projects: readonly string[], filters: readonly string[]): Promise<number> {
-  return await runNode([...VITEST, ...projects.map((name) => `--project=${name}`), ...filters]);
+function refusePath(path: string, command: string): number {
+  console.error(`${path}: needs tools that this command does not install`);
+  console.error(`fix: run "${command} ${path}" as root on Debian`);
+  return 2;
 }
 
-async function runEverything(filters: readonly string[]): Promise<number> {
+async function runEverything(openBaoArgs: readonly string[], vaultArgs: readonly string[]): Promise<number> {
   // Some tests only run a sample of their cases. This variable makes that sample larger.
   const env = { VAULT_SNAPSHOTD_TEST_FULL: '1' };
-  const firstCode = await runNode([...VITEST, ...filters], env);
-  const repeated = filters.length > 0 ? filters : SERVER_TESTS;
-  const secondCode = await runNode([...VITEST, ...repeated], {
+  const openBaoCode = await runNode([...VITEST, ...openBaoArgs], env);
+  const vaultCode = await runNode([...VITEST, ...vaultArgs], {
     ...env,
     VAULT_SNAPSHOTD_TEST_SERVER: 'vault',
   });
-  return secondCode || firstCode;
+  return vaultCode || openBaoCode;
 }
 
 process.exitCode = await main(process.argv.slice(2));

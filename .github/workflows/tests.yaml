@@ -29,6 +29,7 @@ jobs:
           path: ~/.cache/vault-snapshotd
           key: servers-${{ hashFiles('test/support/servers/**') }}
       - run: npm test
+      - run: npm test -- test/e2e test/endurance
 
   # The job above tests with OpenBao.
   vault:
@@ -48,5 +49,5 @@ jobs:
         with:
           path: ~/.cache/vault-snapshotd
           key: vault-${{ hashFiles('test/support/servers/**') }}
-      - run: npm test -- --core
+      - run: npm test -- test/journeys test/e2e/recovery test/integration/vault/real
         env: { VAULT_SNAPSHOTD_TEST_SERVER: vault }

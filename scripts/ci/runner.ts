@@ -4,14 +4,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { runNode } from '../run.ts';
 import { type Failure, printSummary } from '../summary.ts';
-import { fingerprintOf, PASSED_FILE, recordFailed, recordPassed } from './fingerprints.ts';
-import type { TestGroup } from './groups.ts';
 import type { FileResult, Results } from './results.ts';
 
 /** Only these tests are repeated, because they depend on the host's kernel, systemd and Kubernetes. */
 const REPEATABLE_FOLDER = 'test/system/';
 
-/** Runs tests for `.ci/run`. It repeats a failed system test once, and records the groups that pass. */
+/** Runs tests for `.ci/run`. It repeats a failed system test once. */
 export class Runner {
   readonly #root: string;
   readonly #command: readonly string[];
@@ -26,29 +24,6 @@ export class Runner {
   async runTests(patterns: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<boolean> {
     const paths = this.#findTests(patterns);
     return havePassed(paths, await this.#runAndRepeat(paths, env));
-  }
-
-  /** Runs these groups together, and records each one that passes. Resolves with true if all of them do. */
-  async runGroups(groups: Readonly<Record<string, TestGroup>>): Promise<boolean> {
-    // The fingerprints are taken first, so that a file that is edited during the run does not count as tested.
-    const planned = Object.entries(groups).map(([name, group]) => ({
-      name,
-      paths: this.#findTests(group.tests),
-      fingerprint: fingerprintOf(this.#root, group),
-    }));
-    const allPaths = planned.flatMap(({ paths }) => paths);
-    const results = await this.#runAndRepeat(allPaths, {});
-
-    for (const { name, paths, fingerprint } of planned) {
-      if (havePassed(paths, results)) {
-        recordPassed(this.#root, name, fingerprint);
-        console.log(`The group ${name} has passed, and is recorded in ${PASSED_FILE}.`);
-      } else {
-        recordFailed(this.#root, name);
-        console.log(`The group ${name} has failed. To run it again: .ci/run ${name}`);
-      }
-    }
-    return havePassed(allPaths, results);
   }
 
   #findTests(patterns: readonly string[]): string[] {

@@ -1,11 +1,11 @@
 // Tests `latest_alias`, a copy of the latest snapshot under a fixed name, with a real Vault and S3 server.
 
 import { describe, expect } from 'vitest';
+import { Bucket, isRead } from '../../support/catalog/bucket.ts';
 import { ProgramHost, topicsOf } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
-import { Bucket, isRead } from './setup/bucket.ts';
 
 const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs()]);
 

@@ -1,5 +1,5 @@
 // A lifecycle rule or a script can delete old snapshots without the daemon. These tests check that
-// `expires_after` prevents an alert about such snapshots. unit/catalog/catalog.test.ts has more cases.
+// `expires_after` prevents an alert about such snapshots. endurance/catalog/catalog.test.ts has more cases.
 
 import { rm } from 'node:fs/promises';
 import { describe, expect, it } from 'vitest';

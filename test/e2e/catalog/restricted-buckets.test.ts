@@ -4,11 +4,11 @@
 
 import { describe, expect, it } from 'vitest';
 import { MINUTE_MS } from '../../../src/base/units.ts';
+import { Bucket, isRead } from '../../support/catalog/bucket.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
-import { Bucket, isRead } from './setup/bucket.ts';
 
 const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs()]);
 

@@ -2,12 +2,12 @@
 
 import { describe, expect } from 'vitest';
 import { takenAt } from '../../../src/snapshot/name.ts';
+import { Bucket, isRead } from '../../support/catalog/bucket.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
-import { Bucket, isRead } from './setup/bucket.ts';
 
 const INTERVAL_MS = 2_000;
 const frequency = `${INTERVAL_MS / 1000}s`;

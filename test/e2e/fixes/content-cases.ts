@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { expect } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import { nameSnapshot } from '../../../src/snapshot/name.ts';
+import { isCatalog, isRead } from '../../support/catalog/bucket.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
@@ -15,7 +16,6 @@ import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { createToken } from '../../support/servers/vault/vault-data.ts';
 import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
-import { isCatalog, isRead } from '../catalog/setup/bucket.ts';
 import type { FixCases } from './fix-case.ts';
 import type { Fixture } from './fixture.ts';
 import {

@@ -8,6 +8,7 @@ import type { JobState } from '../../../src/cluster/state/cluster-state.ts';
 import type { CachedSecret } from '../../../src/configuration/stores/cached-secret.ts';
 import { controlSocketPath } from '../../../src/monitoring/http/control-client.ts';
 import type { Problem } from '../../../src/monitoring/problems/problem.ts';
+import { Bucket } from '../../support/catalog/bucket.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import type { Status } from '../../support/fixtures/example-states.ts';
@@ -16,7 +17,6 @@ import type { RunningProgram } from '../../support/program/program.ts';
 import type { S3Access } from '../../support/servers/storage/s3-server.ts';
 import type { VaultCluster } from '../../support/servers/vault/cluster.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
-import { Bucket } from '../catalog/setup/bucket.ts';
 
 /** The servers that all cases of a test file share. A case that would disturb the others starts its own. */
 export interface FixServers {

@@ -5,13 +5,13 @@ import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
+import { Bucket } from '../../support/catalog/bucket.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { scratchDirectory, smallDisk } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { runInProcess } from '../../support/program/in-process.ts';
 import { startGarage } from '../../support/servers/storage/garage.ts';
 import { createToken, SNAPSHOT_POLICY } from '../../support/servers/vault/vault-data.ts';
-import { Bucket } from '../catalog/setup/bucket.ts';
 import type { FixCases } from './fix-case.ts';
 import type { Fixture } from './fixture.ts';
 import {

@@ -2,6 +2,7 @@
 
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { Bucket } from '../../support/catalog/bucket.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import type { Settings } from '../../support/fixtures/program-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
@@ -9,7 +10,6 @@ import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
 import { serverBinary, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
 import { type AppRole, appRole } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
-import type { Bucket } from '../catalog/setup/bucket.ts';
 import type { Fixture } from './fixture.ts';
 
 /** Creates a host with the destination `local`. Its daemon is not running yet. */

@@ -2,11 +2,11 @@
 // destination. Without it, a denied listing is a problem.
 
 import { describe, expect, it } from 'vitest';
+import { Bucket } from '../../support/catalog/bucket.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { type Settings, sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
-import { Bucket } from '../catalog/setup/bucket.ts';
 
 const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs()]);
 

@@ -83,13 +83,13 @@ describe('the GitHub workflows', () => {
     expect(commandsOf('nightly.yaml', 'audit')).toMatchObject([{ run: 'npm audit --omit=dev' }]);
   });
 
-  it('run all groups of tests before a release, even those that have not changed', () => {
+  it('run all levels of tests before a release', () => {
     expect(workflowNamed('release.yaml').jobs).toMatchObject({
       test: { uses: './.github/workflows/nightly.yaml' },
       publish: { needs: expect.arrayContaining(['test']) },
     });
     expect(commandsOf('nightly.yaml', 'test').map(({ run }) => run)).toEqual(
-      expect.arrayContaining(['.ci/run --all', 'npm run test:full']),
+      expect.arrayContaining(['.ci/run', 'npm run test:full']),
     );
   });
 

@@ -4,6 +4,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { NPM_TEST_FOLDERS } from '../../../scripts/test-levels.ts';
 import { ROOT } from '../../support/repository/root.ts';
 
 /** Users rely on each of these. You can add to this list, but never remove anything from it. */
@@ -161,7 +162,8 @@ describe('docs/features.md', () => {
   const promises = CAPABILITIES.filter(({ area }) => area === 'The promise');
   it.each(promises)('links to a test that "npm test" runs: $name', ({ tests }) => {
     const files = tests.map((link) => parseTestLink(link).file);
-    expect(files.filter((file) => !/^test\/system\/|\.(slow|nightly)\.test\.ts$/.test(file))).not.toEqual([]);
+    const inFolders = files.filter((file) => NPM_TEST_FOLDERS.some((folder) => file.startsWith(folder)));
+    expect(inFolders.filter((file) => !/\.(slow|nightly)\.test\.ts$/.test(file))).not.toEqual([]);
   });
 
   it('is linked from the README', () => {

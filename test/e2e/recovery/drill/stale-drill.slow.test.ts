@@ -11,8 +11,8 @@ import {
 } from '../../../support/fixtures/cli-fixture.ts';
 import { sharedVault } from '../../../support/fixtures/program-fixture.ts';
 import { createRecoveryFixture } from '../../../support/fixtures/recovery-fixture.ts';
+import { UNREACHABLE_ADDRESS } from '../../../support/recovery/external-server.ts';
 import { emptyVaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-import { UNREACHABLE_ADDRESS } from './external-server.ts';
 
 const { vault } = await sharedVault();
 const AGE_HOURS = 72;

@@ -6,9 +6,9 @@ import {
   runRestore,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
+import { ALLOW_GENERATE_ROOT, UNREACHABLE_ADDRESS } from '../../../support/recovery/external-server.ts';
 import { MOVED_SEAL, NEW_FILE_AND_DATABASE, newerServers } from '../../../support/recovery/newer-server.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-import { ALLOW_GENERATE_ROOT, UNREACHABLE_ADDRESS } from '../drill/external-server.ts';
 
 describe.each([
   ['a new file and another database', NEW_FILE_AND_DATABASE],

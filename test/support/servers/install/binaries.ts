@@ -149,7 +149,7 @@ export const QUICK_SERVERS: readonly ServerSource[] = [
 ];
 
 /**
- * The servers for `npm run test:debian`, which also rehearses an upgrade. Ceph is left out: `startCeph`
+ * The servers for the slow and system tests, which `.ci/run` can run. Ceph is left out: `startCeph`
  * installs it on demand, so that only its tests fail on a release other than Debian 12.
  */
 export const DEBIAN_SERVERS: readonly ServerSource[] = [

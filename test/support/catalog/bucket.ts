@@ -11,15 +11,10 @@ import {
   PutObjectCommand,
   type S3Client,
 } from '@aws-sdk/client-s3';
-import type { Settings } from '../../../support/fixtures/program-fixture.ts';
-import { onTestFinished } from '../../../support/helpers/test-end.ts';
-import { type Exchange, startProxy } from '../../../support/proxies/proxy.ts';
-import {
-  adminClient,
-  bucketSettings,
-  makeBucket,
-  type S3Access,
-} from '../../../support/servers/storage/s3-server.ts';
+import type { Settings } from '../fixtures/program-fixture.ts';
+import { onTestFinished } from '../helpers/test-end.ts';
+import { type Exchange, startProxy } from '../proxies/proxy.ts';
+import { adminClient, bucketSettings, makeBucket, type S3Access } from '../servers/storage/s3-server.ts';
 
 const PREFIX = 'vault';
 

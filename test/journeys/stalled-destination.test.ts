@@ -2,19 +2,19 @@
 
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
-import { systemClock } from '../../../src/base/time/clock.ts';
-import { snapshotJob } from '../../../src/cluster/jobs/snapshot-job.ts';
-import { initialState, refreshState } from '../../../src/cluster/state/refresh-state.ts';
-import type { Driver } from '../../../src/storage/contract.ts';
-import { createClusterFixture, destinationOf, taskOf } from '../../support/fixtures/cluster-fixture.ts';
-import { expectCompleteSnapshots, snapshotsIn } from '../../support/fixtures/program-fixture.ts';
-import { openVaultClient, testSecret } from '../../support/fixtures/vault-client-fixture.ts';
-import { until } from '../../support/helpers/wait.ts';
-import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
-import { createToken, fillVault } from '../../support/servers/vault/vault-data.ts';
-import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
-import { openStorage } from '../../support/storage/open-storage.ts';
+import { NEVER_ABORTED } from '../../src/base/async/timeout.ts';
+import { systemClock } from '../../src/base/time/clock.ts';
+import { snapshotJob } from '../../src/cluster/jobs/snapshot-job.ts';
+import { initialState, refreshState } from '../../src/cluster/state/refresh-state.ts';
+import type { Driver } from '../../src/storage/contract.ts';
+import { createClusterFixture, destinationOf, taskOf } from '../support/fixtures/cluster-fixture.ts';
+import { expectCompleteSnapshots, snapshotsIn } from '../support/fixtures/program-fixture.ts';
+import { openVaultClient, testSecret } from '../support/fixtures/vault-client-fixture.ts';
+import { until } from '../support/helpers/wait.ts';
+import { removeVault, startVault } from '../support/servers/vault/vault.ts';
+import { createToken, fillVault } from '../support/servers/vault/vault-data.ts';
+import type { VaultNode } from '../support/servers/vault/vault-node.ts';
+import { openStorage } from '../support/storage/open-storage.ts';
 
 /** Vault gets far more data than fits into the socket buffers, so a stalled reader would block it. */
 const FILLING_BYTES = 24_000_000;

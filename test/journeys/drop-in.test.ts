@@ -4,10 +4,10 @@
 import { mkdir, readFile, stat, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { DAY_MS } from '../../../src/base/units.ts';
-import { expectCompleteSnapshots, sharedVault, snapshotsIn } from '../../support/fixtures/program-fixture.ts';
-import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { startProgram } from '../../support/program/program.ts';
+import { DAY_MS } from '../../src/base/units.ts';
+import { expectCompleteSnapshots, sharedVault, snapshotsIn } from '../support/fixtures/program-fixture.ts';
+import { scratchDirectory } from '../support/helpers/scratch.ts';
+import { startProgram } from '../support/program/program.ts';
 
 /** systemd sets this variable if the output of a service goes to the journal. */
 const JOURNAL_ENV = { JOURNAL_STREAM: '8:12345' };

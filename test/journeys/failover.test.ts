@@ -3,15 +3,15 @@
 // `test/integration/monitoring/alert-delay.test.ts` checks how soon the alerts are sent.
 
 import { expect, it, onTestFailed, onTestFinished } from 'vitest';
-import { takenAt } from '../../../src/snapshot/name.ts';
-import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
-import { WebReceiver } from '../../support/fakes/web-receiver.ts';
-import type { RunningProgram } from '../../support/program/program.ts';
-import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
-import { startCluster } from '../../support/servers/vault/cluster.ts';
-import { appRole } from '../../support/servers/vault/vault-data.ts';
-import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
-import { Bucket } from '../catalog/setup/bucket.ts';
+import { takenAt } from '../../src/snapshot/name.ts';
+import { Bucket } from '../support/catalog/bucket.ts';
+import { ProgramHost, stopDaemon } from '../support/catalog/program-host.ts';
+import { WebReceiver } from '../support/fakes/web-receiver.ts';
+import type { RunningProgram } from '../support/program/program.ts';
+import { sharedSeaweedfs } from '../support/servers/storage/seaweedfs.ts';
+import { startCluster } from '../support/servers/vault/cluster.ts';
+import { appRole } from '../support/servers/vault/vault-data.ts';
+import type { VaultNode } from '../support/servers/vault/vault-node.ts';
 
 const INTERVAL_MS = 2_000;
 const RETAIN = 3;

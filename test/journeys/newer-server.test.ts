@@ -4,11 +4,11 @@ import {
   createProgramFixture,
   expectOnlySnapshots,
   sharedVault,
-} from '../../support/fixtures/program-fixture.ts';
-import { createRecoveryFixture } from '../../support/fixtures/recovery-fixture.ts';
-import { runInProcess } from '../../support/program/in-process.ts';
-import { startProgram } from '../../support/program/program.ts';
-import { NEW_FILE_AND_DATABASE, newerServers } from '../../support/recovery/newer-server.ts';
+} from '../support/fixtures/program-fixture.ts';
+import { createRecoveryFixture } from '../support/fixtures/recovery-fixture.ts';
+import { runInProcess } from '../support/program/in-process.ts';
+import { startProgram } from '../support/program/program.ts';
+import { NEW_FILE_AND_DATABASE, newerServers } from '../support/recovery/newer-server.ts';
 
 const { vault, role } = await sharedVault();
 const UNKNOWN = 'unknown format in state.bin, plugins.bin';

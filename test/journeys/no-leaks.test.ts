@@ -3,11 +3,11 @@
 
 import { readFile } from 'node:fs/promises';
 import { expect, it } from 'vitest';
-import { SnapshotProxy } from '../../support/fakes/vault/snapshot-proxy.ts';
-import { createProgramFixture, sharedVault } from '../../support/fixtures/program-fixture.ts';
-import { createRecoveryFixture, mountSecret, secretOf } from '../../support/fixtures/recovery-fixture.ts';
-import { filesBelow, leaksIn } from '../../support/program/leaks.ts';
-import { runProgram, startProgram } from '../../support/program/program.ts';
+import { SnapshotProxy } from '../support/fakes/vault/snapshot-proxy.ts';
+import { createProgramFixture, sharedVault } from '../support/fixtures/program-fixture.ts';
+import { createRecoveryFixture, mountSecret, secretOf } from '../support/fixtures/recovery-fixture.ts';
+import { filesBelow, leaksIn } from '../support/program/leaks.ts';
+import { runProgram, startProgram } from '../support/program/program.ts';
 
 const { vault, role } = await sharedVault();
 

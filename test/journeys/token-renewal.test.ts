@@ -4,21 +4,21 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { MINUTE_MS } from '../../../src/base/units.ts';
-import { FakeClock } from '../../support/fakes/fake-clock.ts';
-import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
-import { createClusterFixture, destinationOf, startLoop } from '../../support/fixtures/cluster-fixture.ts';
+import { MINUTE_MS } from '../../src/base/units.ts';
+import { FakeClock } from '../support/fakes/fake-clock.ts';
+import { MemoryStorage } from '../support/fakes/memory-storage.ts';
+import { createClusterFixture, destinationOf, startLoop } from '../support/fixtures/cluster-fixture.ts';
 import {
   type StartedDaemon,
   sharedVault,
   snapshotsIn,
   startIdleDaemon,
-} from '../../support/fixtures/program-fixture.ts';
-import { openVaultClient, testSecret } from '../../support/fixtures/vault-client-fixture.ts';
-import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { until } from '../../support/helpers/wait.ts';
-import { runProgram } from '../../support/program/program.ts';
-import { appRole, createToken } from '../../support/servers/vault/vault-data.ts';
+} from '../support/fixtures/program-fixture.ts';
+import { openVaultClient, testSecret } from '../support/fixtures/vault-client-fixture.ts';
+import { scratchDirectory } from '../support/helpers/scratch.ts';
+import { until } from '../support/helpers/wait.ts';
+import { runProgram } from '../support/program/program.ts';
+import { appRole, createToken } from '../support/servers/vault/vault-data.ts';
 
 const { vault, role } = await sharedVault();
 

@@ -1,0 +1,165 @@
+// A *history* is what happens to a cluster and its snapshots, followed by one recovery. It is plain data, and
+// any sequence of steps is valid: a step that is impossible at its turn does nothing. So fast-check can shrink
+// a history by leaving steps out.
+//
+// There are few names, and most steps concern the secret that is recovered, so that the steps interact.
+
+import fc from 'fast-check';
+
+export const FOLDER = 'team/';
+/** The secret that the recovery of a single secret asks for. */
+export const TARGET = 'team/db';
+export const SIBLING = 'team/api';
+/** This name begins like the folder's, but is outside of it. */
+const OUTSIDER = 'teams';
+export const SECRET_NAMES = [TARGET, SIBLING, OUTSIDER];
+
+const FILE_FAULTS = [
+  'flipped byte',
+  'truncated',
+  'deleted',
+  'deleted with manifest',
+  'replaced by older',
+  'manifest deleted',
+  'manifest garbage',
+] as const;
+export type FileFault = (typeof FILE_FAULTS)[number];
+
+/** `back` counts versions or snapshots from the latest one, which is 0. It wraps around. */
+export type Step =
+  | { readonly kind: 'write' | 'soft delete' | 'delete metadata'; readonly name: string }
+  | { readonly kind: 'destroy'; readonly name: string; readonly back: number }
+  | { readonly kind: 'enable' | 'disable' | 'snapshot' }
+  /** After `move`, later steps follow the engine. After `move aside`, they use a new one at the old path. */
+  | { readonly kind: 'move' | 'move aside' }
+  | { readonly kind: 'restore'; readonly back: number }
+  | FaultStep
+  | { readonly kind: 'garble catalog'; readonly destination: number };
+
+export interface FaultStep {
+  readonly kind: 'fault';
+  readonly fault: FileFault;
+  readonly back: number;
+  readonly destinations: readonly number[];
+  /** Where in the file a byte is flipped, or the rest is cut off. */
+  readonly percent: number;
+}
+
+export type Goal = 'secret' | 'folder' | 'engine' | 'restore' | 'bootstrap';
+
+export interface History {
+  readonly kvVersion: 1 | 2;
+  readonly destinationCount: 1 | 2;
+  readonly steps: readonly Step[];
+  readonly goal: Goal;
+  /** Sets `--before` to the time of a snapshot, or to one millisecond later, which includes that snapshot. */
+  readonly before?: { readonly back: number; readonly isIncluded: boolean } | undefined;
+}
+
+function weighted<const Value>(...choices: readonly (readonly [number, Value | fc.Arbitrary<Value>])[]) {
+  return fc.oneof(
+    ...choices.map(([weight, choice]) => ({
+      weight,
+      arbitrary: choice instanceof fc.Arbitrary ? choice : fc.constant(choice),
+    })),
+  );
+}
+
+type Steps = readonly Step[];
+
+const sequence = (...parts: readonly fc.Arbitrary<Step | Steps>[]): fc.Arbitrary<Steps> =>
+  fc.tuple(...parts).map((steps) => steps.flat());
+
+/** Returns the steps in one of `period` cases. */
+const sometimes = (period: number, steps: fc.Arbitrary<Step | Steps>) =>
+  fc.oneof(
+    { withCrossShrink: true },
+    { weight: period - 1, arbitrary: fc.constant<Steps>([]) },
+    { weight: 1, arbitrary: steps },
+  );
+
+const name = weighted<string>([7, TARGET], [3, SIBLING], [1, OUTSIDER]);
+const back = weighted<number>([6, 0], [3, 1], [1, fc.nat(9)]);
+const write = fc.record({ kind: fc.constant('write'), name });
+const restore = fc.record({ kind: fc.constant('restore'), back });
+
+const change = weighted<Step>(
+  [10, write],
+  [3, fc.record({ kind: fc.constant('soft delete'), name })],
+  [6, fc.record({ kind: fc.constant('delete metadata'), name })],
+  [5, fc.record({ kind: fc.constant('destroy'), name, back })],
+  [2, { kind: 'move' }],
+  [1, { kind: 'move aside' }],
+  [1, { kind: 'disable' }],
+);
+
+const fault = fc.record({
+  kind: fc.constant('fault'),
+  fault: fc.constantFrom(...FILE_FAULTS),
+  back: weighted<number>([2, 0], [4, 1], [3, fc.nat(9)]),
+  destinations: fc.constantFrom([0], [1], [0, 1]),
+  percent: fc.nat(99),
+});
+const garbleCatalog = fc.record({ kind: fc.constant('garble catalog'), destination: fc.nat(1) });
+
+/** A round ends with a snapshot, or with a restore, which takes two. */
+const round = sequence(
+  fc.array(change, { minLength: 1, maxLength: 2 }),
+  sometimes(2, write),
+  weighted<Step>([6, { kind: 'snapshot' }], [1, restore]),
+  sometimes(12, fault),
+);
+
+const deleteTarget: Step = { kind: 'delete metadata', name: TARGET };
+const secretLoss = weighted<Steps>(
+  [7, [deleteTarget]],
+  [4, [{ kind: 'destroy', name: TARGET, back: 0 }]],
+  [1, [{ kind: 'soft delete', name: TARGET }]],
+  [1, [{ kind: 'disable' }]],
+  // A restore can also lose a secret: one that was created after the snapshot.
+  [2, sequence(fc.constant([deleteTarget, { kind: 'snapshot' }]), write, restore)],
+  [1, []],
+);
+
+/** The accident that makes the operator start each kind of recovery. A secret or folder needs an engine. */
+const LOSSES: Readonly<Record<Goal, fc.Arbitrary<Steps>>> = {
+  secret: sequence(secretLoss, fc.constant({ kind: 'enable' })),
+  folder: sequence(
+    weighted<Steps>(
+      [3, [deleteTarget, { kind: 'delete metadata', name: SIBLING }]],
+      [1, [deleteTarget, { kind: 'soft delete', name: SIBLING }]],
+      [2, secretLoss],
+    ),
+    fc.constant({ kind: 'enable' }),
+  ),
+  engine: fc.constant([{ kind: 'disable' }]),
+  restore: secretLoss,
+  bootstrap: fc.constant([]),
+};
+
+function historiesFor(goal: Goal): fc.Arbitrary<History> {
+  return fc.record({
+    kvVersion: weighted<1 | 2>([4, 2], [1, 1]),
+    destinationCount: weighted<1 | 2>([4, 1], [1, 2]),
+    steps: sequence(
+      fc.array(write, { minLength: 1, maxLength: 4 }),
+      fc.constant({ kind: 'snapshot' }),
+      fc.array(round, { minLength: 1, maxLength: 3 }).map((rounds) => rounds.flat()),
+      sometimes(5, change),
+      LOSSES[goal],
+      sometimes(2, fc.constant({ kind: 'snapshot' })),
+      sometimes(3, fc.array(fault, { minLength: 1, maxLength: 2 })),
+      sometimes(25, garbleCatalog),
+    ),
+    goal: fc.constant(goal),
+    before: weighted<History['before']>([4, undefined], [1, fc.record({ back, isIncluded: fc.boolean() })]),
+  });
+}
+
+export const histories = weighted<History>(
+  [24, historiesFor('secret')],
+  [12, historiesFor('folder')],
+  [8, historiesFor('engine')],
+  [5, historiesFor('restore')],
+  [1, historiesFor('bootstrap')],
+);

@@ -21,7 +21,7 @@ import * as api from '../vault/api.ts';
 import { describeCluster } from '../vault/cluster-facts.ts';
 import type { Call, Command, Server } from '../vault/http/server.ts';
 import { replaceRecords } from './sandbox/replace-records.ts';
-import type { Snapshot } from './select/choose.ts';
+import type { Snapshot } from './select/read-snapshot.ts';
 
 /** Unsealing and generating a root token get this much time, because they can be slow after a restore. */
 const SLOW_REQUEST_TIMEOUT_MS = 60_000;

@@ -14,7 +14,7 @@ import type { SnapshotError } from '../errors.ts';
 import { hasUnknownSeal } from '../snapshot/archive/unknown-contents.ts';
 import { replaceKms } from '../snapshot/barrier/emergency-kit.ts';
 import { confirmOrThrow, type Recovery } from './recovery.ts';
-import type { Snapshot } from './select/choose.ts';
+import type { Snapshot } from './select/read-snapshot.ts';
 import { findForgedSums } from './select/warning-signs.ts';
 
 /** Returns a recovery that has all its keys. If people have to type them, asks for those of `snapshots`. */

@@ -3,7 +3,7 @@
 
 import { type BootstrapOutcome, bootstrapCluster, withNewNodes } from '../../recovery/bootstrap/bootstrap.ts';
 import type { BootstrapOptions, KeyCheck } from '../../recovery/bootstrap/restore-selected.ts';
-import type { Snapshot } from '../../recovery/select/choose.ts';
+import type { Snapshot } from '../../recovery/select/read-snapshot.ts';
 import { forEachCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
 import { runSidecarCommand } from '../recovery/bootstrap-sidecar.ts';

@@ -12,7 +12,9 @@ import {
 import { getKeysToDecrypt } from '../../recovery/secrets/preflight.ts';
 import { listCanaryPaths } from '../../recovery/secrets/search/canary-paths.ts';
 import type { SnapshotSelector } from '../../recovery/select/candidates.ts';
-import { type ChoiceRules, type Snapshot, withSnapshot } from '../../recovery/select/choose.ts';
+import { withSnapshot } from '../../recovery/select/choose.ts';
+import type { Snapshot } from '../../recovery/select/read-snapshot.ts';
+import type { SnapshotRequest } from '../../recovery/select/timeline-walk.ts';
 import { formatUnsealCommand } from '../../snapshot/barrier/sealed-namespaces.ts';
 import { loadSingleCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
@@ -29,9 +31,9 @@ const MAX_SUMMARY_LINES = 10;
 /** Shows what changed between two snapshots. */
 export async function run(context: CommandContext): Promise<Result> {
   const loaded = await loadConfigurationFor(context);
-  const rules: ChoiceRules = { isReadOnly: true, isSpoolOptional: true };
-  const oldRules = { ...rules, ...parseSelector(context.args[0]) };
-  const newRules = { ...rules, ...parseSelector(context.args[1]) };
+  const request: SnapshotRequest = { purpose: 'inspect', isSpoolOptional: true };
+  const oldRequest = { ...request, ...parseSelector(context.args[0]) };
+  const newRequest = { ...request, ...parseSelector(context.args[1]) };
   const compare = async (recovery: Recovery, oldSnapshot: Snapshot, newSnapshot: Snapshot) => {
     const withKeys = await getKeysToDecrypt(recovery, oldSnapshot, newSnapshot);
     const read = (snapshot: Snapshot) =>
@@ -42,8 +44,8 @@ export async function run(context: CommandContext): Promise<Result> {
     return describeDiff(before, after, listCanaryPaths(loaded.values.canary), comparesWithLatest);
   };
   return await withRecovery(loaded, context, 'continue', (recovery) =>
-    withSnapshot(recovery, oldRules, (oldSnapshot) =>
-      withSnapshot(recovery, newRules, (newSnapshot) => compare(recovery, oldSnapshot, newSnapshot)),
+    withSnapshot(recovery, oldRequest, (oldSnapshot) =>
+      withSnapshot(recovery, newRequest, (newSnapshot) => compare(recovery, oldSnapshot, newSnapshot)),
     ),
   );
 }

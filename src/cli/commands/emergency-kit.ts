@@ -5,7 +5,8 @@ import { writeAuditLog } from '../../recovery/host-log.ts';
 import { makeKit } from '../../recovery/make-kit.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import { checkIsolatedServer, externalServerUrl } from '../../recovery/sandbox/sandbox.ts';
-import { type Snapshot, withSnapshot } from '../../recovery/select/choose.ts';
+import { withSnapshot } from '../../recovery/select/choose.ts';
+import type { Snapshot } from '../../recovery/select/read-snapshot.ts';
 import { getKeys, unlockSnapshot } from '../../recovery/unlock.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../../snapshot/archive/archive-contents.ts';
 import { formatKit } from '../../snapshot/barrier/emergency-kit.ts';
@@ -56,7 +57,7 @@ export async function run(context: CommandContext): Promise<Result> {
 async function confirmAndMakeKit(recovery: Recovery, context: CommandContext) {
   // Any existing kit is ignored, so that the snapshot is opened with its KMS.
   const withoutKits = { ...recovery, unseal: { ...recovery.unseal, kits: [] } };
-  return await withSnapshot(withoutKits, context.flags, async (verified) => {
+  return await withSnapshot(withoutKits, { ...context.flags, purpose: 'recover' }, async (verified) => {
     await confirmKit(verified, recovery.loaded.name, context);
     if (recovery.askForKeys) await checkIsolatedServer(withoutKits, verified);
     writeAuditLog(`creates an emergency kit from ${verified.name}`, context.host);

@@ -5,6 +5,7 @@
 // - read-keys.ts reads unseal keys and emergency kits from files and from the configuration.
 // - key-prompt.ts asks key holders to type their keys.
 // - prompts.ts asks the operator for confirmations and for a Vault token.
+// - format-command.ts builds the command that a refusal suggests.
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 
 import { toOneLine } from '../../base/text/one-line.ts';
@@ -17,6 +18,7 @@ import { SpoolDirectory } from '../../snapshot/spool.ts';
 import type { DriverDefinition } from '../../storage/contract.ts';
 import { selectNamed } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
+import { formatCommandFor } from './format-command.ts';
 import { askForKeys } from './key-prompt.ts';
 import { confirm } from './prompts.ts';
 import { readKeys, type WhenKeysAreMissing } from './read-keys.ts';
@@ -50,6 +52,8 @@ export async function withRecovery<Result>(
       host,
       signal: context.stop,
       print: (line) => host.err(`${toOneLine(line)}\n`),
+      formatCommand: (snapshotName, path) =>
+        formatCommandFor({ snapshotName, path, cluster: loaded.key }, context),
       progress: context.progress,
       unseal,
       askForKeys: keySetsToType > 0 ? ask : undefined,

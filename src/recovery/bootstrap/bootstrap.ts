@@ -19,7 +19,8 @@ import { connect, parseAddress } from '../../vault/http/server.ts';
 import { thisHost } from '../../vault/leader.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
-import { findCandidates } from '../select/candidates.ts';
+import { readTimeline } from '../select/read-timeline.ts';
+import { listClusterIds } from '../select/timeline.ts';
 import { confirmFirstPeer, findPeerByHostname } from './peers.ts';
 import { progressFilePath } from './progress-file.ts';
 import {
@@ -133,8 +134,8 @@ async function explainInitializedServer(
 
   // The server is already running, and this comparison is only an extra check. So an unreachable destination
   // must not make the command fail.
-  const candidateList = await ignoreFailure(findCandidates(recovery, {}), recovery.signal);
-  const snapshotClusterId = candidateList?.candidates.find(({ clusterId }) => clusterId)?.clusterId;
+  const timeline = await ignoreFailure(readTimeline(recovery, {}), recovery.signal);
+  const snapshotClusterId = timeline && listClusterIds(timeline)[0];
   if (!snapshotClusterId || snapshotClusterId === serverClusterId) return `${address} is already initialized`;
 
   const message = `${address}: belongs to cluster ${serverClusterId}, but the snapshots are from ${snapshotClusterId}`;

@@ -9,9 +9,12 @@ import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
 import { tryConnect } from '../sandbox/require-isolation.ts';
-import { type CandidateList, findCandidates, type SnapshotSelector } from '../select/candidates.ts';
-import { type ChoiceRules, type Snapshot, withSnapshot } from '../select/choose.ts';
+import type { SnapshotSelector } from '../select/candidates.ts';
+import { withSnapshot } from '../select/choose.ts';
+import type { Purpose } from '../select/decide.ts';
 import { findDeletionWarning } from '../select/deletion-warning.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
+import { readTimeline } from '../select/read-timeline.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import {
   bootstrapServer,
@@ -58,10 +61,8 @@ export type BootstrapResult =
 export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResult | undefined> {
   const { recovery, server, progressPath, options } = job;
   const wantsLatest = !options.snapshot && !options.before;
-  const candidateList = wantsLatest ? await findCandidates(recovery, options) : undefined;
-  if (candidateList?.candidates.length === 0) return undefined;
+  if (wantsLatest && (await readTimeline(recovery, {})).entries.length === 0) return undefined;
 
-  const rules = makeChoiceRules(job, candidateList);
   const startedMs = performance.now();
   let onlyNeedsUnsealing = false;
   const restore = async (verified: Snapshot): Promise<BootstrapResult> => {
@@ -89,7 +90,7 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
   };
 
   try {
-    return await withSnapshot(recovery, rules, restore);
+    return await withSnapshot(recovery, { ...options, purpose: purposeOf(options) }, restore);
   } catch (thrown) {
     // Add the server's current state to every error, so that the operator knows whether it has the snapshot.
     const error = toExpectedError(thrown, recovery.signal);
@@ -100,26 +101,9 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
   }
 }
 
-/** `candidateList` is undefined if the operator has used `--snapshot` or `--before`. */
-function makeChoiceRules(
-  { recovery, options }: BootstrapJob,
-  candidateList: CandidateList | undefined,
-): ChoiceRules {
-  // An old latest snapshot normally needs a confirmation. But while a cluster is down, its latest snapshot
-  // gets old anyway, and an unattended bootstrap has nobody to ask. So it accepts an old snapshot if no newer
-  // snapshot can be hidden elsewhere: every destination must be reachable, and none may be a node's own disk.
-  const seesAllSnapshots = recovery.destinations.every(
-    ({ storage }) =>
-      !storage.definition.isLocal &&
-      candidateList?.listed.some(({ destinationName: at }) => at === storage.name),
-  );
-  const canAskOperator = recovery.confirm !== undefined;
-  return {
-    ...options,
-    orOlder: true,
-    requiresDamage: options.sidecar === true,
-    mustConfirmOutdated: canAskOperator || !seesAllSnapshots,
-  };
+function purposeOf({ dryRun, sidecar }: BootstrapOptions): Purpose {
+  if (dryRun) return 'dry run';
+  return sidecar ? 'pod bootstrap' : 'recover';
 }
 
 /**

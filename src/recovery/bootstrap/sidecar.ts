@@ -14,7 +14,8 @@ import { hasCode, SnapshotError, toSnapshotError } from '../../errors.ts';
 import { connect } from '../../vault/http/server.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
-import { findCandidates } from '../select/candidates.ts';
+import { readTimeline } from '../select/read-timeline.ts';
+import { listClusterIds } from '../select/timeline.ts';
 import { isBootstrapComplete } from './bootstrap-server.ts';
 import { findOwnPeer, findReasonToWait, readNodeState } from './peers.ts';
 import { describeMissingKeys, progressFilePath, readTemporaryKeys } from './progress-file.ts';
@@ -159,8 +160,8 @@ async function isInUse({ recovery, server }: BootstrapJob): Promise<boolean> {
   // With auto-unseal, being unsealed proves nothing: a cluster whose keys and root token were lost also
   // unseals itself. But nobody can take a snapshot of such a cluster. So if a stored snapshot has this
   // cluster's ID, the cluster is in use.
-  const { candidates } = await findCandidates(recovery, {});
-  return candidates.some(({ clusterId }) => clusterId !== undefined && clusterId === status.cluster_id);
+  const clusterIds = listClusterIds(await readTimeline(recovery, {}));
+  return clusterIds.some((clusterId) => clusterId === status.cluster_id);
 }
 
 /** Restores the latest snapshot into the first node, or continues an interrupted bootstrap. */

@@ -16,7 +16,7 @@ import { isSafeName, requestPath } from '../../vault/http/request-path.ts';
 import type { VaultRequest } from '../../vault/http/server.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
-import { passRecords, type Snapshot } from '../select/choose.ts';
+import { passRecords, type Snapshot } from '../select/read-snapshot.ts';
 
 /**
  * Reading the canary is retried for this long, because a KV v2 engine is not ready right after a server

@@ -22,7 +22,7 @@ import { thisHost } from '../../vault/leader.ts';
 import { writeHostLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
-import type { Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import type { AgeLimit } from './stale-data.ts';
 
 /** What an isolated server has shown about a snapshot. These fields appear in the output of `drill`. */

@@ -18,7 +18,10 @@ import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
 import { checkIsolatedServer, withOpenedSnapshot } from '../sandbox/sandbox.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
-import { type ChoiceRules, type Snapshot, withSnapshot } from '../select/choose.ts';
+import { withSnapshot } from '../select/choose.ts';
+import type { GapKind } from '../select/decide.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
+import type { SnapshotRequest } from '../select/timeline-walk.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';
@@ -103,7 +106,7 @@ async function checkBeforeKeys(
   // This check prints nothing, because the real drill prints which snapshots it skips.
   const quiet = { ...recovery, print: () => undefined };
   try {
-    return await withSnapshot(quiet, makeChoiceRules(selector, progress), async (snapshot) => {
+    return await withSnapshot(quiet, toSnapshotRequest(selector, progress), async (snapshot) => {
       progress.snapshot = snapshot;
       await checkIsolatedServer(recovery, snapshot);
       return { snapshot };
@@ -123,7 +126,7 @@ export async function drillSnapshot(recovery: Recovery, options: DrillOptions): 
   // The age is measured now, so that the duration of the drill does not make the data stale.
   const startedAt = recovery.host.clock.now();
   try {
-    progress.findings = await withSnapshot(recovery, makeChoiceRules(options, progress), async (snapshot) =>
+    progress.findings = await withSnapshot(recovery, toSnapshotRequest(options, progress), async (snapshot) =>
       restoreAndInspect(recovery, await unlockSnapshot(recovery, snapshot), progress),
     );
   } catch (error) {
@@ -154,10 +157,10 @@ function chooseAgeLimit({ loaded }: Recovery, { maxAge }: DrillOptions, { rule }
   return maxAgeMs === undefined ? { source: 'frequency', rule } : { source: 'drill.max_age', maxAgeMs };
 }
 
-function makeChoiceRules(selector: SnapshotSelector, progress: DrillProgress): ChoiceRules {
+function toSnapshotRequest(selector: SnapshotSelector, progress: DrillProgress): SnapshotRequest {
   return {
     ...selector,
-    isReadOnly: true,
+    purpose: 'inspect',
     onFault: ({ name, destination }, error) => {
       progress.attemptedName ??= name;
       if (destination && isDamage(error))
@@ -206,14 +209,18 @@ function describeFailure(
   return toNote(snapshot?.name ?? 'drill', error);
 }
 
+/** A drill fails if it has skipped a newer snapshot for one of these reasons. A missing one has its own alert. */
+const FAULTY_SNAPSHOTS: readonly GapKind[] = ['damaged', 'untrusted', 'other cluster'];
+
 /**
  * Reports why newer snapshots were skipped, and whether the chosen snapshot might be an old snapshot under a
  * new name, or from a newer server. The operator must see that, even if the drill succeeds.
  */
 function describeChoice({ name, summary, skipped, doubt }: Snapshot): readonly Note[] {
   const problems: Note[] = [];
-  for (const { destinationName, error } of skipped)
-    if (destinationName && error) problems.push(toDestinationNote(destinationName, error));
+  for (const { kind, error } of skipped)
+    if (error.subject && FAULTY_SNAPSHOTS.includes(kind))
+      problems.push(toDestinationNote(error.subject, error));
   if (doubt) problems.push({ message: doubt.message, fix: doubt.advice });
   if (summary.unknownContents.size > 0) {
     const message = `unknown format in ${[...summary.unknownContents].join(', ')}`;

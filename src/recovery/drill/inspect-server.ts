@@ -3,7 +3,7 @@ import type { Secret } from '../../base/secret.ts';
 import { hasCode, toExpectedError } from '../../errors.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
-import type { Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import {
   checkCanary,
   checkMounts,

@@ -7,7 +7,7 @@ import { SNAPSHOT_API_PATH } from '../../vault/errors.ts';
 import type { Recovery } from '../recovery.ts';
 import { isOlderVersion } from '../recovery-server.ts';
 import { readCapabilities } from '../secrets/read-capabilities.ts';
-import type { Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import { describeOtherCluster, type RestoreTarget } from './target.ts';
 
 export interface Guard {

@@ -17,8 +17,8 @@ import type { VaultRequest } from '../../vault/http/server.ts';
 import { findEngine } from '../../vault/kv.ts';
 import type { Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
-import type { Snapshot } from '../select/choose.ts';
 import { withCanaryAccess } from '../select/live-canary.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import type { RestoreTarget } from './target.ts';
 
 export interface ProofToken {

@@ -20,8 +20,9 @@ import { confirmOrThrow, lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { confirmThreshold, type ThresholdRules } from '../secrets/threshold.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
-import { type Snapshot, withSnapshot } from '../select/choose.ts';
+import { withSnapshot } from '../select/choose.ts';
 import { findDeletionWarning } from '../select/deletion-warning.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { checkGuards, type Guard, requirePermissions } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';
@@ -172,7 +173,7 @@ async function withRestoreJob(
     const recovery = { ...offline, live, unseal: { ...offline.unseal, kits: [] } };
     return await withSnapshot(
       recovery,
-      { ...request.options, mustConfirmOutdated: true },
+      { ...request.options, purpose: request.options.dryRun ? 'dry run' : 'recover' },
       async (snapshot) => {
         const target = await inspectTarget(server, token, recovery);
         return await work({ ...request, recovery, snapshot, target });

@@ -26,7 +26,8 @@ import { findLeader } from '../../vault/leader.ts';
 import { MountReader } from '../../vault/mount-reader.ts';
 import { readSnapshot } from '../../vault/snapshot.ts';
 import type { Recovery } from '../recovery.ts';
-import { type Snapshot, withSnapshot } from '../select/choose.ts';
+import { withSnapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import type { RestoreTarget } from './target.ts';
 
 export interface SafetySnapshot {
@@ -83,11 +84,15 @@ async function saveWithDaemon(
   if (!name) return undefined;
 
   try {
-    return await withSnapshot(recovery, { snapshot: basename(name) }, async (snapshot) => {
-      const { manifest, destination, summary } = snapshot;
-      if (!manifest || !destination || summary.meta.index < appliedIndex) return undefined;
-      return { manifest, location: destination.storage.locate(joinKey(destination.prefix, name)) };
-    });
+    return await withSnapshot(
+      recovery,
+      { snapshot: basename(name), purpose: 'inspect' },
+      async (snapshot) => {
+        const { manifest, destination, summary } = snapshot;
+        if (!manifest || !destination || summary.meta.index < appliedIndex) return undefined;
+        return { manifest, location: destination.storage.locate(joinKey(destination.prefix, name)) };
+      },
+    );
   } catch (thrown) {
     const { message } = toExpectedError(thrown, signal);
     recovery.print(`cannot use the daemon's snapshot of the current state: ${message}`);

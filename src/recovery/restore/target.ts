@@ -20,7 +20,7 @@ import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
 import { type OpenedSnapshot, withOpenedSnapshot } from '../sandbox/sandbox.ts';
-import type { Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 
 /** The running cluster, as it was before the restore. */
 export interface RestoreTarget {

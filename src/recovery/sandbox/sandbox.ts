@@ -27,7 +27,7 @@ import { connect } from '../../vault/http/server.ts';
 import { bootstrapServer, checkServer } from '../bootstrap/bootstrap-server.ts';
 import type { Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
-import type { Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import { findBinary, readStanzas, startIsolatedServer } from './isolated-server.ts';
 import {
   apiSocketPath,

@@ -9,7 +9,7 @@ import { mkdir, symlink, writeFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { SnapshotError, throwIfAborted, tryOrUndefined } from '../../errors.ts';
 import type { Recovery } from '../recovery.ts';
-import type { Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import { externalServerUrl, type OpenedSnapshot } from './sandbox.ts';
 
 /**

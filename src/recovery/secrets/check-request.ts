@@ -1,4 +1,5 @@
 import { ignoreCodes, SnapshotError } from '../../errors.ts';
+import type { StoredSecret } from '../../snapshot/barrier/secret-reader.ts';
 import * as kv from '../../vault/kv.ts';
 import { type Difference, describeDeleted, type RecoveryRequest } from './difference.ts';
 import { existsForOperator, type LiveCluster } from './live-cluster.ts';
@@ -14,15 +15,38 @@ export async function checkRequest(
   live: LiveCluster,
 ): Promise<Difference | undefined> {
   const store = await kv.requireEngine(live, path);
+  const targetStore = targetPath === path ? store : await kv.requireEngine(live, targetPath);
+  requireSameKind(ITEM_KINDS[store.kind], targetPath, targetStore);
   if (!isSnapshotChosen) {
     await refuseApiPath(path, store);
-    await refuseApiPath(targetPath, await kv.requireEngine(live, targetPath));
+    await refuseApiPath(targetPath, targetStore);
   }
 
   const exists = await existsForOperator(store, path);
   if (exists || isSnapshotChosen || targetPath !== path || path.endsWith('/')) return undefined;
   const { isDeleted, version } = await kv.readLive(store, path);
   return isDeleted ? describeDeleted(store, path, version) : undefined;
+}
+
+const ITEM_KINDS = {
+  versioned: 'KV secret',
+  plain: 'KV secret',
+  keys: 'transit key',
+  policies: 'policy',
+} as const satisfies Record<kv.SecretsEngine['kind'], StoredSecret['kind']>;
+
+/** Throws unless the target holds this kind of item. In a KV engine, a transit key would become readable. */
+export function requireSameKind(
+  kind: StoredSecret['kind'],
+  targetPath: string,
+  target: kv.SecretsEngine,
+): void {
+  const targetKind = ITEM_KINDS[target.kind];
+  if (kind === targetKind) return;
+  throw new SnapshotError('refused', `cannot write a ${kind} as a ${targetKind}`, {
+    subject: targetPath,
+    advice: `use --to with the path of a ${kind}`,
+  });
 }
 
 /**

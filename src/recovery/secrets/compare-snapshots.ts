@@ -10,7 +10,7 @@ import { findSealedNamespace } from '../../snapshot/barrier/sealed-namespaces.ts
 import { fingerprintOf, SecretReader } from '../../snapshot/barrier/secret-reader.ts';
 import { writeAuditLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
-import { readRecords, type Snapshot } from '../select/choose.ts';
+import { readRecords, type Snapshot } from '../select/read-snapshot.ts';
 import { unlockSnapshot } from '../unlock.ts';
 import { openAuthentic } from './read-secrets.ts';
 

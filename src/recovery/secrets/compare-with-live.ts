@@ -9,6 +9,7 @@ import { toShellWord } from '../../base/text/shell-word.ts';
 import { poll } from '../../base/time/clock.ts';
 import {
   formatMessage,
+  ignoreCodes,
   SnapshotError,
   toExpectedError,
   toSnapshotError,
@@ -20,6 +21,7 @@ import { isNestedDeeperThan } from '../../snapshot/record-fields.ts';
 import { isSafeName, unsafeNameError } from '../../vault/http/request-path.ts';
 import { parseExactly } from '../../vault/http/server.ts';
 import * as kv from '../../vault/kv.ts';
+import { requireSameKind } from './check-request.ts';
 import { type Difference, describeDeleted, type RecoveryRequest } from './difference.ts';
 import { existsForOperator, type LiveCluster, withNamespace } from './live-cluster.ts';
 import type { SnapshotSecrets } from './read-secrets.ts';
@@ -32,8 +34,10 @@ export async function compareWithLive(
 ): Promise<readonly Difference[]> {
   const { path, targetPath } = request;
   const store = await kv.requireEngine(live, targetPath);
+  const sourceStore = path === targetPath ? store : await kv.requireEngine(live, path);
   const fullPath = withNamespace(live, path);
-  if (!path.endsWith('/')) return [await compareItem(request, secrets.get(fullPath), store, live)];
+  if (!path.endsWith('/'))
+    return [await compareItem(request, secrets.get(fullPath), { store, sourceStore }, live)];
 
   const entries = [...secrets].filter(
     ([name, secret]) => name.startsWith(fullPath) && existedAt(secret, takenAt),
@@ -48,8 +52,8 @@ export async function compareWithLive(
     try {
       // With `--to`, the comparison below only reads the target path. So also read the source path, which
       // throws if the operator's token is not allowed to read it.
-      if (path !== targetPath) await existsForOperator(await kv.requireEngine(live, path), item.path);
-      return await compareItem(item, secret, store, live);
+      if (path !== targetPath) await existsForOperator(sourceStore, item.path);
+      return await compareItem(item, secret, { store, sourceStore }, live);
     } catch (error) {
       return { path: item.targetPath, state: toExpectedError(error, live.server.signal) };
     }
@@ -60,23 +64,27 @@ export async function compareWithLive(
   return differences.filter(({ state }) => state !== 'gone');
 }
 
-function existedAt({ versions }: StoredSecret, time: Date): boolean {
+/** Whether Vault served the secret at the time of its snapshot. */
+export function existedAt({ versions }: StoredSecret, time: Date): boolean {
   const { isDestroyed = false, deletedAt } = versions.at(-1) ?? {};
   return !isDestroyed && !(deletedAt && deletedAt <= time);
 }
 
 /** Compares one secret, policy or transit key. `secret` is undefined if the snapshot lacks it. */
 async function compareItem(
-  { targetPath: path, isSnapshotChosen }: RecoveryRequest,
+  { path: sourcePath, targetPath: path, isSnapshotChosen }: RecoveryRequest,
   secret: StoredSecret | undefined,
-  store: kv.SecretsEngine,
+  { store, sourceStore }: Readonly<Record<'store' | 'sourceStore', kv.SecretsEngine>>,
   { server: { signal } }: LiveCluster,
 ): Promise<Difference> {
+  if (secret) requireSameKind(secret.kind, path, store);
   if (store.kind === 'keys') return await compareKey(path, secret?.value?.reveal(), store, signal);
   const value = secret && parseValue(path, secret, store);
   // In a large folder, almost all secrets are unchanged. So check for that case first, which needs only one
   // request.
-  if (value && kv.isSameValue(await kv.read(store, path), value)) return { path, state: 'same' };
+  const served = value && (await kv.readWithVersion(store, path));
+  const item = { path, version: secret?.version, liveVersion: served?.version };
+  if (served && kv.isSameValue(served.value, value)) return { ...item, state: 'same' };
 
   const current = await kv.readLive(store, path);
   if (current.isDeleted && !isSnapshotChosen) return describeDeleted(store, path, current.version);
@@ -89,8 +97,16 @@ async function compareItem(
     const isNew = store.kind === 'versioned' && current.version === 0;
     if (isNew && Object.keys(settings).length > 0) await writeMetadata(store, path, settings, signal);
   };
-  if (current.value) return { path, state: 'changed', write };
-  return { path, state: current.isDestroyed ? 'destroyed' : 'missing', write };
+  const source =
+    sourcePath === path ? current : await ignoreCodes(kv.readLive(sourceStore, sourcePath), 'vault_denied');
+  const writable = { ...item, write, lostVersion: source && findLostVersion(source) };
+  if (current.value) return { ...writable, state: 'changed' };
+  if (current.isDeleted) return { ...writable, ...describeDeleted(store, path, current.version) };
+  return { ...writable, state: current.isDestroyed ? 'destroyed' : 'missing' };
+}
+
+function findLostVersion({ value, version, createdAt }: kv.LiveValue): kv.VersionStamp | undefined {
+  return value === undefined && createdAt ? { number: version, createdAt } : undefined;
 }
 
 async function writeMetadata(store: kv.SecretsEngine, path: string, settings: Fields, signal: AbortSignal) {
@@ -149,7 +165,9 @@ async function compareKey(
     };
     return { path, state: 'missing', write };
   }
-  const otherKey = new SnapshotError('refused', 'exists, but might be another key', {
+  const fact =
+    state === 'trimmed' ? 'exists, but its old versions were trimmed' : 'exists, but might be another key';
+  const otherKey = new SnapshotError('refused', fact, {
     subject: path,
     advice: `recover the old key under another name: add --to ${toShellWord(`${path}-old`)}`,
   });

@@ -3,7 +3,7 @@
 import { toShellWord } from '../../base/text/shell-word.ts';
 import type { SnapshotError } from '../../errors.ts';
 import type * as kv from '../../vault/kv.ts';
-import type { Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 
 export interface RecoveryRequest {
   /** The path to read from the snapshot, without its namespace. The path of a folder ends with a slash. */
@@ -15,6 +15,8 @@ export interface RecoveryRequest {
    * recovered from that snapshot even if Vault could undelete it.
    */
   readonly isSnapshotChosen: boolean;
+  /** Whether a flag replaces the confirmation of the plan, so that nobody sees what would be overwritten. */
+  readonly isUnattended: boolean;
 }
 
 /**
@@ -39,6 +41,12 @@ export interface Difference {
   readonly state: ItemState | SnapshotError;
   /** When the compared snapshot was taken. It is undefined if no snapshot was needed. */
   readonly takenAt?: Date;
+  /** The version of the value in the snapshot. This and the next two fields only exist in KV version 2. */
+  readonly version?: kv.VersionStamp | undefined;
+  /** The version of the value that Vault serves at this path. */
+  readonly liveVersion?: kv.VersionStamp | undefined;
+  /** The latest version according to Vault's metadata, if Vault no longer serves its value. */
+  readonly lostVersion?: kv.VersionStamp | undefined;
   /** If the item is an engine, this is the snapshot that contains the engine. */
   readonly engineSnapshot?: Snapshot;
   readonly needsRaw?: boolean;
@@ -48,11 +56,13 @@ export interface Difference {
    */
   readonly caveats?: readonly Caveat[];
   readonly undeleteCommand?: string;
+  /** Why the item is not written without the operator's choice: there might be newer data. */
+  readonly refusal?: SnapshotError;
   /**
    * Writes the item, and rejects unless Vault then returns what the snapshot has. It is undefined if there is
    * nothing to write.
    */
-  readonly write?: () => Promise<void>;
+  readonly write?: (() => Promise<void>) | undefined;
 }
 
 /** A warning for the operator about something that a recovery does not bring back, or could not confirm. */

@@ -8,8 +8,9 @@ import * as kv from '../../vault/kv.ts';
 import { writeAuditLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
 import { externalServerUrl, withEmptyServer } from '../sandbox/sandbox.ts';
-import { findCandidates } from '../select/candidates.ts';
-import { type ChoiceRules, readRecords, type Snapshot, withSnapshot } from '../select/choose.ts';
+import { withSnapshot } from '../select/choose.ts';
+import { readRecords, type Snapshot } from '../select/read-snapshot.ts';
+import type { Timeline } from '../select/timeline.ts';
 import { getKeys } from '../unlock.ts';
 import type { RecoveryRequest } from './difference.ts';
 import { readEnabledMounts } from './engines/engine.ts';
@@ -62,10 +63,10 @@ export async function checkEngine(
   live: LiveCluster,
   path: string,
   snapshot: Snapshot,
-  rules: ChoiceRules,
+  timeline: Timeline,
 ): Promise<void> {
   const isAuthMethod = path.startsWith('auth/');
-  const stored = isAuthMethod ? undefined : await findInManifests(recovery, live, path, rules);
+  const stored = isAuthMethod ? undefined : await findInManifests(recovery, live, path, timeline);
   if (stored?.isKv) return;
   try {
     await requireRawAccess(live, path);
@@ -100,12 +101,11 @@ async function findInManifests(
   recovery: Recovery,
   live: LiveCluster,
   path: string,
-  rules: ChoiceRules,
+  timeline: Timeline,
 ): Promise<StoredEngine | undefined> {
   const { signal } = recovery;
   const enabledUuids = new Set(Object.values(await readEnabledMounts(live, path)).map(({ uuid }) => uuid));
-  const { candidates } = await findCandidates(recovery, rules);
-  for (const { name, readManifests } of candidates) {
+  for (const { name, readManifests } of timeline.entries.flatMap(({ candidates }) => candidates)) {
     const manifest = (await ignoreFailure(readManifests(signal), signal))?.manifest;
     for (const [uuid, mount] of Object.entries(manifest?.mounts ?? {})) {
       if (mount !== withNamespace(live, path) || enabledUuids.has(uuid)) continue;
@@ -129,8 +129,10 @@ async function isTransit(recovery: Recovery, { snapshotName, uuid }: StoredEngin
     const [, name] = key.split(`logical/${uuid}/`);
     if (name !== undefined && !TRANSIT_RECORD.test(name)) hasOtherRecords = true;
   };
-  await withSnapshot(recovery, { snapshot: snapshotName, isSpoolOptional: true }, (snapshot) =>
-    readRecords(recovery, snapshot, { onRecord, finish: () => false }),
+  await withSnapshot(
+    recovery,
+    { snapshot: snapshotName, purpose: 'inspect', isSpoolOptional: true },
+    (snapshot) => readRecords(recovery, snapshot, { onRecord, finish: () => false }),
   );
   return !hasOtherRecords;
 }

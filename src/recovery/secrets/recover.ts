@@ -5,8 +5,8 @@
 // whose `write` function recovers the item.
 //
 // This file has the steps, and `src/cli/commands/recover.ts` calls them in this order: `requireAccess`,
-// `findScope`, `findDifferences`, and then `writeAll` or `writeWithEngines`. A single KV secret is found in
-// `search/search.ts`, decrypted in `read-secrets.ts`, and written by `compareItem` in `compare-with-live.ts`.
+// `findScope`, `searchSnapshots`, and then `writeAll` or `writeWithEngines`. A single KV secret is found in
+// `search/item-finder.ts`, and written by `compareItem` in `compare-with-live.ts`.
 //
 // - `leader-connection.ts` connects to the leader, and `live-cluster.ts` describes that connection.
 // - `check-request.ts`, `preflight.ts` and `read-capabilities.ts` check paths and permissions before any key
@@ -28,15 +28,13 @@ import { formatCount } from '../../base/units.ts';
 import { ignoreCodes, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { type SafetySnapshotRequest, saveCurrentState } from '../restore/safety-snapshot.ts';
-import type { ChoiceRules, Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import { checkRequest } from './check-request.ts';
 import type { Difference, RecoveryRequest } from './difference.ts';
 import { formatDisableCommand } from './engines/engine.ts';
 import { requireEngineAccess } from './engines/engine-access.ts';
-import { findEngines, mightBeDisabledEngine } from './engines/engines.ts';
+import { mightBeDisabledEngine } from './engines/engines.ts';
 import type { LiveCluster } from './live-cluster.ts';
-import { searchSnapshots } from './search/search.ts';
-import type { SourceCheck } from './search/source-check.ts';
 
 export async function requireAccess({ server, ask, namespace }: LiveCluster): Promise<void> {
   const { server_version: version, product } = await server.describe();
@@ -89,21 +87,6 @@ export async function findScope(
     items: itemRequests.filter((_, index) => !undeletable[index]),
     engines,
   };
-}
-
-/** Finds the items in this snapshot or an older one, and compares them with the cluster. Writes nothing. */
-export async function findDifferences(
-  recovery: Recovery,
-  live: LiveCluster,
-  snapshot: Snapshot,
-  { deleted, items, engines }: RecoveryScope,
-  rules: ChoiceRules,
-  sources: SourceCheck,
-): Promise<readonly Difference[]> {
-  const itemDifferences =
-    items.length > 0 ? await searchSnapshots(recovery, live, snapshot, items, rules, sources) : [];
-  const engineDifferences = await findEngines(recovery, live, snapshot, engines, rules, sources);
-  return [...deleted, ...itemDifferences, ...engineDifferences];
 }
 
 /**

@@ -7,7 +7,7 @@ import { SnapshotError } from '../../errors.ts';
 import { distinctShares } from '../../snapshot/barrier/barrier.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
-import type { Snapshot } from '../select/choose.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 
 export interface ThresholdRules {
   readonly allowLowerThreshold?: boolean;

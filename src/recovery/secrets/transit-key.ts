@@ -16,8 +16,15 @@ const StoredVersionSchema = v.object({
   hmac_key: v.nullish(v.string()),
 });
 
+/** The oldest version that was not trimmed. Vault has 0 there until a key is trimmed for the first time. */
+const OldestVersionSchema = v.pipe(v.nullish(Count, 0), v.toMinValue(1));
+
 const BackupSchema = v.object({
-  policy: v.object({ latest_version: Count, keys: v.nullish(v.record(v.string(), StoredVersionSchema), {}) }),
+  policy: v.object({
+    latest_version: Count,
+    min_available_version: OldestVersionSchema,
+    keys: v.nullish(v.record(v.string(), StoredVersionSchema), {}),
+  }),
 });
 
 /** A transit key in a snapshot. `keys` has the versions that can decrypt, by their number. */
@@ -38,6 +45,7 @@ const CreationTimeSchema = v.union([
 /** A key as the API describes it. Keys of the type `hmac` have no list of versions. */
 const KeyResponse = v.object({
   latest_version: Count,
+  min_available_version: OldestVersionSchema,
   keys: v.nullish(v.record(v.string(), CreationTimeSchema), {}),
 });
 
@@ -49,17 +57,18 @@ export function parseKeyBackup(backup: string): StoredKey | undefined {
 
 /**
  * Returns `same` if Vault has this key, maybe with newer versions. Returns `other` if Vault's key differs, or
- * might differ.
+ * might differ, and `trimmed` if it has lost old versions.
  */
 export async function compareTransitKey(
   store: kv.SecretsEngine,
   path: string,
   stored: StoredKey,
-): Promise<'missing' | 'same' | 'other'> {
+): Promise<'missing' | 'same' | 'trimmed' | 'other'> {
   const response = await kv.read(store, path);
   if (response === undefined) return 'missing';
   const live = parseResponse(KeyResponse, response, path);
   if (live.latest_version < stored.latest_version) return 'other';
+  if (live.min_available_version > stored.min_available_version) return 'trimmed';
   const commonVersions = Object.entries(stored.keys).filter(([number]) => Object.hasOwn(live.keys, number));
   if (commonVersions.some(([number, version]) => live.keys[number] !== version.creation_time)) return 'other';
 
@@ -95,7 +104,13 @@ async function compareHmac(store: kv.SecretsEngine, path: string, { latest_versi
   return wasComputedWith(hmacKey) || (key && wasComputedWith(key)) ? 'same' : 'other';
 }
 
-export function wasReplaced(older: StoredKey, newer: StoredKey): boolean {
+/** Returns why the newer state of a key cannot decrypt everything that the older one could, if that is so. */
+export function findKeyLoss(older: StoredKey, newer: StoredKey): 'created again' | 'trimmed' | undefined {
+  if (wasReplaced(older, newer)) return 'created again';
+  return newer.min_available_version > older.min_available_version ? 'trimmed' : undefined;
+}
+
+function wasReplaced(older: StoredKey, newer: StoredKey): boolean {
   if (newer.latest_version < older.latest_version) return true;
   return Object.entries(older.keys).some(([number, version]) => {
     const newerVersion = newer.keys[number];

@@ -8,7 +8,7 @@ import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-del
 import { ignoreFailure } from '../../errors.ts';
 import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import type { SnapshotSelector } from './candidates.ts';
-import type { Snapshot } from './choose.ts';
+import type { Snapshot } from './read-snapshot.ts';
 
 /**
  * Returns a warning if the snapshot was chosen by default, and is from after a mass deletion that nobody has

@@ -10,55 +10,39 @@ import { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
 import type { ManifestSummary } from '../../snapshot/stored-snapshot.ts';
 import { canarySibling, parseAnnouncement, withCanaryNamespace } from '../../vault/canary.ts';
 import { writeAuditLog } from '../host-log.ts';
-import { confirmOrThrow, type Recovery } from '../recovery.ts';
-import { findCandidates } from './candidates.ts';
-import { type ChoiceRules, readRecords, type Snapshot, withSnapshot } from './choose.ts';
+import type { Recovery } from '../recovery.ts';
+import type { Candidate } from './candidates.ts';
 import { readAnnouncedSnapshot } from './live-canary.ts';
-import { isOnSchedule } from './on-schedule.ts';
-import type { ListedSnapshot } from './usable.ts';
+import { fetchCandidate } from './read-snapshot.ts';
+import { isOnSchedule, readTimeline } from './read-timeline.ts';
+import type { ListedSnapshot, Timeline } from './timeline.ts';
 
 /** A verified snapshot, with all its copies. */
 interface HistoryEntry {
   readonly manifest: ManifestSummary;
   readonly takenAt: Date;
+  readonly candidates: readonly Candidate[];
   /** Whether the snapshot is at a destination that all nodes use. */
   readonly isShared: boolean;
 }
 
 /**
- * Throws if another node might have taken later snapshots on its own disk, which could have a more recent
- * value than this snapshot. The operator can accept that risk at a prompt.
- */
-export async function confirmNoUnseenLeader(
-  recovery: Recovery,
-  snapshot: Snapshot,
-  rules: ChoiceRules,
-): Promise<void> {
-  const unseen = await findUnseenLeader(recovery, snapshot.takenAt, rules);
-  if (unseen === undefined) return;
-  const outdated = unseen.reworded({
-    subject: snapshot.name,
-    message: `might be outdated: ${unseen.message}`,
-  });
-  if (rules.dryRun) return recovery.print(outdated.message);
-  const advice = `${unseen.advice}. To use the old one, add --snapshot ${snapshot.name}`;
-  await confirmOrThrow(recovery, outdated.reworded({ advice }), `Use ${snapshot.name} anyway?`);
-}
-
-/**
  * Finds the latest period between `since` and `--before` in which another node might have been the leader and
  * stored snapshots on its own disk. Returns an error that describes that period, or undefined. Nothing is
- * checked without a local destination, or if the operator has named the snapshot.
+ * checked without a local destination.
  */
 export async function findUnseenLeader(
   recovery: Recovery,
+  timeline: Timeline,
   since: Date,
-  { snapshot, before }: ChoiceRules,
+  before: Date | undefined,
 ): Promise<SnapshotError | undefined> {
   const hasLocalDestination = recovery.destinations.some(({ storage }) => storage.definition.isLocal);
-  if (snapshot !== undefined || !hasLocalDestination) return undefined;
+  if (!hasLocalDestination) return undefined;
 
-  const history = (await listHistory(recovery)).filter(({ takenAt }) => takenAt >= since);
+  // With `--before`, the timeline lacks the next snapshot, whose raft term shows whether the leader has changed.
+  const wholeTimeline = before ? await readTimeline(recovery, {}, 'all') : timeline;
+  const history = listHistory(recovery, wholeTimeline).filter(({ takenAt }) => takenAt >= since);
   for (const [index, older] of history.entries()) {
     const newer = history[index - 1];
     if (before && older.takenAt >= before) continue;
@@ -70,10 +54,8 @@ export async function findUnseenLeader(
   return undefined;
 }
 
-async function listHistory(recovery: Recovery): Promise<readonly HistoryEntry[]> {
-  // Print nothing, because the search has already reported the destinations that fail.
-  const quiet = { ...recovery, print: () => undefined };
-  const { listed } = await findCandidates(quiet, {}, Number.POSITIVE_INFINITY);
+function listHistory(recovery: Recovery, { entries, listed }: Timeline): readonly HistoryEntry[] {
+  const candidatesByTime = new Map(entries.map(({ takenAt, candidates }) => [takenAt.getTime(), candidates]));
   const verified = listed.filter(({ state }) => state === 'verified');
   const shared = findSharedDestinations(recovery, verified);
   const history: HistoryEntry[] = [];
@@ -83,6 +65,7 @@ async function listHistory(recovery: Recovery): Promise<readonly HistoryEntry[]>
       history.push({
         manifest,
         takenAt: new Date(time),
+        candidates: candidatesByTime.get(Date.parse(time)) ?? [],
         isShared: copies.some((copy) => shared.has(copy.destinationName)),
       });
   }
@@ -157,7 +140,7 @@ function hasTermWithUnknownLeader(older: ManifestSummary, newer: ManifestSummary
 
 /**
  * Returns an error if another node might have taken snapshots between this host's latest snapshot and the
- * time in `--before`. Without that flag, this returns undefined, because `findNewerElsewhere` does the check.
+ * time in `--before`. Without that flag, this returns undefined, because `readTimeline` does the check.
  */
 async function findUnseenLeaderAfterLatest(
   recovery: Recovery,
@@ -178,21 +161,23 @@ async function findUnseenLeaderAfterLatest(
  * records its latest snapshot in a KV secret next to the canary, so each snapshot contains these facts about
  * its predecessor. Returns undefined if no canary is configured, or if that secret cannot be read.
  */
-async function readPreviousSnapshot(recovery: Recovery, { manifest }: HistoryEntry) {
+async function readPreviousSnapshot(recovery: Recovery, { candidates }: HistoryEntry) {
   const { loaded, unseal, host, signal } = recovery;
   const { canary } = loaded.values;
-  if (!canary) return undefined;
+  if (!canary || unseal.keys.length === 0) return undefined;
   const path = withCanaryNamespace(canarySibling(canary, 'latest'));
-  const reader = new SecretReader({ unseal, paths: [path] });
-  const read = async (snapshot: Snapshot) => {
-    writeAuditLog(`reads ${path} from ${snapshot.name}`, host);
-    await readRecords(recovery, snapshot, reader);
-    return reader.found.get(path)?.value;
-  };
-  const rules = { snapshot: manifest.name, isSpoolOptional: true };
-  const value = await ignoreFailure(withSnapshot(recovery, rules, read), signal);
-  const fields = tryParse(JsonObject, parseJson(value?.reveal() ?? ''));
-  return fields && parseAnnouncement(fields);
+  for (const candidate of candidates) {
+    const { name, size } = candidate;
+    writeAuditLog(`reads ${path} from ${name}`, host);
+    const reader = new SecretReader({ unseal, paths: [path] });
+    const reading = recovery.progress.track(`reading ${name}`, (onProgress) =>
+      fetchCandidate(candidate, recovery, { reader, onBytes: (bytes) => onProgress(bytes, size) }),
+    );
+    if (!(await ignoreFailure(reading, signal))) continue;
+    const fields = tryParse(JsonObject, parseJson(reader.found.get(path)?.value?.reveal() ?? ''));
+    return fields && parseAnnouncement(fields);
+  }
+  return undefined;
 }
 
 function unseenLeaderError(fact: string, where: string, { takenAt }: HistoryEntry, end: Date): SnapshotError {

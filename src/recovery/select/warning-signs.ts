@@ -9,8 +9,12 @@ import { describeBreak, findBreaks } from '../../catalog/breaks.ts';
 import { hasCode, SnapshotError } from '../../errors.ts';
 import type { ArchiveSummary } from '../../snapshot/archive/archive.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
-import { findRestores, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
-import { isUsable, type ListedSnapshot } from './usable.ts';
+import {
+  findRestores,
+  isVerifiedRegularSnapshot,
+  type StoredSnapshot,
+} from '../../snapshot/stored-snapshot.ts';
+import type { ListedSnapshot } from './timeline.ts';
 
 interface VerifiedSnapshot {
   readonly name: string;
@@ -35,6 +39,11 @@ const COMPARISON_WINDOW_MS = WEEK_MS;
  */
 export function isTooOldToCompare({ taken_at, stored_at }: StoredSnapshot, time: Date): boolean {
   return time.getTime() - Math.max(Date.parse(taken_at), Date.parse(stored_at)) > COMPARISON_WINDOW_MS;
+}
+
+/** Whether the snapshot is verified, is no safety snapshot, and was taken before this time. */
+export function isVerifiedBefore(snapshot: StoredSnapshot, time: Date): boolean {
+  return isVerifiedRegularSnapshot(snapshot) && new Date(snapshot.taken_at) < time;
 }
 
 /**
@@ -85,7 +94,7 @@ function findPredecessors(listed: readonly ListedSnapshot[], takenAt: Date): rea
   // Include the snapshots that are marked as damaged. Otherwise, an attacker could add that mark to hide the
   // snapshots that would expose a forgery.
   const earlier = listed.filter((snapshot) =>
-    isUsable(snapshot.state === 'damaged' ? { ...snapshot, state: 'verified' } : snapshot, takenAt),
+    isVerifiedBefore(snapshot.state === 'damaged' ? { ...snapshot, state: 'verified' } : snapshot, takenAt),
   );
   const firstTooOld = earlier.findIndex((snapshot) => isTooOldToCompare(snapshot, takenAt));
   return firstTooOld < 0 ? earlier : earlier.slice(0, firstTooOld + 1);

@@ -60,6 +60,12 @@ export interface Mount {
 }
 
 /**
+ * The latest known path of each mount, by its UUID. If two mounts have had the same path, the one that had it
+ * last comes first.
+ */
+export type LaterPaths = ReadonlyMap<string, string>;
+
+/**
  * Matches the key of a table or a seal configuration. Captures the UUID of its namespace, and which table it
  * is.
  */
@@ -72,8 +78,9 @@ const MAX_TABLE_BYTES = 16 * 1024 * 1024;
  * `open`.
  */
 export class MountTable {
-  /** The mounts by the key prefix of their records. */
+  /** The mounts by the key prefix of their records. One that was moved later has its new path. */
   readonly mounts = new Map<string, Mount>();
+  /** The paths that the mounts had when the snapshot was taken. */
   readonly pathsByUuid = new Map<string, string>();
   /** The path of each namespace by its UUID. The root namespace has an empty UUID and an empty path. */
   readonly namespaces = new Map([['', '']]);
@@ -88,6 +95,11 @@ export class MountTable {
   readonly #unparsedTables = new Map<string, Buffer>();
   /** The size of all tables that were added in the current pass over the archive. */
   #totalBytes = 0;
+  readonly #laterPaths: LaterPaths;
+
+  constructor(laterPaths: LaterPaths = new Map()) {
+    this.#laterPaths = laterPaths;
+  }
 
   /**
    * If the record is a table of mounts or namespaces, keeps it until `open` decrypts it. Other records are
@@ -121,6 +133,18 @@ export class MountTable {
       } else {
         for (const entry of barrier.openJson(key, value, MountRecordSchema)) this.#addMount(entry, key, path);
       }
+    }
+    this.#hideReplacedMounts();
+  }
+
+  /** If a mount was later moved to the path of another one, this only keeps the one that had the path last. */
+  #hideReplacedMounts(): void {
+    const mounts = [...this.mounts.values()];
+    const moved = mounts.filter(({ path, entry }) => path !== this.pathsByUuid.get(entry.uuid));
+    for (const { path } of moved) {
+      const rivals = mounts.filter((mount) => mount.path.startsWith(path) || path.startsWith(mount.path));
+      const latest = [...this.#laterPaths.keys()].find((uuid) => rivals.some(({ entry }) => entry.uuid === uuid));
+      for (const { prefix, entry } of rivals) if (entry.uuid !== latest) this.mounts.delete(prefix);
     }
   }
 
@@ -171,7 +195,7 @@ export class MountTable {
     const isKvV2 = isKv && version === '2';
     if (isKvV2 && typeof storageId !== 'string') throw unknownFormatError(key);
     const kvV2Prefix = isKvV2 ? `${prefix}${storageId}/` : undefined;
-    this.mounts.set(prefix, { path, type, kvV2Prefix, prefix, entry });
+    this.mounts.set(prefix, { path: this.#laterPaths.get(uuid) ?? path, type, kvV2Prefix, prefix, entry });
   }
 }
 

@@ -17,11 +17,12 @@ import { type OnRecord, readValue } from '../archive/archive-contents.ts';
 import { type Barrier, openBarrier, type SealedArchive, unknownFormatError } from './barrier.ts';
 import { replaceKms, type UnsealKeys } from './emergency-kit.ts';
 import { decodeKvValue, KvMetadata, type SecretVersion } from './kv-records.ts';
-import { type Mount, MountTable } from './mount-table.ts';
+import { type LaterPaths, type Mount, MountTable } from './mount-table.ts';
 import { findSealedNamespace, formatUnsealCommand } from './sealed-namespaces.ts';
 
 /** A KV secret, a transit key or a policy. */
 export interface StoredSecret {
+  readonly kind: 'KV secret' | 'transit key' | 'policy';
   /** A short hash that changes whenever the secret does. */
   readonly fingerprint: string;
   /** The versions of the secret, oldest first. The list is empty except in KV version 2. */
@@ -33,9 +34,11 @@ export interface StoredSecret {
   readonly settings: Fields;
   /**
    * The JSON of a KV secret, the backup of a transit key, or the text of a policy. In KV version 2, this is
-   * the value of the latest version that was not destroyed.
+   * the value of `version`.
    */
   value: Secret | undefined;
+  /** The latest version that was not destroyed. It is outdated unless it is the last one in `versions`. */
+  readonly version?: SecretVersion | undefined;
   /** Whether the secret's metadata names a version whose value the archive does not contain. */
   isValueLost?: boolean;
 }
@@ -53,10 +56,12 @@ export interface SecretReaderOptions {
    */
   readonly onName?: (path: string, fingerprint: string) => void;
   /**
-   * The path of a secrets engine or auth method whose decrypted records are all collected in `records`. A KV
-   * or transit engine is the exception: its records are read as secrets instead.
+   * The paths of the secrets engines and auth methods whose decrypted records are all collected in `records`.
+   * A KV or transit engine is the exception: its records are read as secrets instead.
    */
-  readonly engine?: string;
+  readonly engines?: readonly string[];
+  /** With this, the secrets of a mount that was moved after the snapshot appear under its new path. */
+  readonly laterPaths?: LaterPaths;
   /**
    * If this is true, `onRecord` throws `stopped` as soon as all wanted secrets are found, to skip the rest of
    * the archive.
@@ -81,7 +86,8 @@ const WRAPPING_KEY = 'import/wrapping-key';
 
 /** Consecutive records whose keys start with `prefix`. `kind` says how they are read. */
 type Section =
-  | { readonly kind: 'mount tables' | 'raw records' | 'ignored'; readonly prefix: string }
+  | { readonly kind: 'mount tables' | 'ignored'; readonly prefix: string }
+  | { readonly kind: 'raw records'; readonly prefix: string; readonly records: Map<string, Buffer> }
   | SecretSection
   | KvV2Section;
 
@@ -110,13 +116,14 @@ export class SecretReader {
   readonly found = new Map<string, StoredSecret>();
   /** The wanted paths that have turned out to be folders, although they do not end with a slash. */
   readonly folders = new Set<string>();
-  /** The decrypted records of the mount in the option `engine`, by their key inside that mount. */
-  readonly records = new Map<string, Buffer>();
+  /** The decrypted records of each mount in the option `engines`, by its path, and by their key inside it. */
+  readonly records = new Map<string, Map<string, Buffer>>();
   readonly #options: SecretReaderOptions;
-  readonly #table = new MountTable();
-  readonly mounts: ReadonlyMap<string, string> = this.#table.pathsByUuid;
+  readonly #table: MountTable;
+  /** The path that each mount had when the snapshot was taken, by its UUID. */
+  readonly mounts: ReadonlyMap<string, string>;
   /** The paths of namespaces by UUID, except for those inside a namespace with its own seal. */
-  readonly namespaces: ReadonlyMap<string, string> = this.#table.namespaces;
+  readonly namespaces: ReadonlyMap<string, string>;
   #previousMountCount = 0;
   #barrier: Barrier | undefined;
   #lastKey = '';
@@ -136,6 +143,10 @@ export class SecretReader {
 
   constructor(options: SecretReaderOptions) {
     this.#options = options;
+    this.#table = new MountTable(options.laterPaths);
+    this.mounts = this.#table.pathsByUuid;
+    this.namespaces = this.#table.namespaces;
+    for (const path of options.engines ?? []) this.records.set(path, new Map());
   }
 
   readonly onRecord: OnRecord = (key, record, archive) => {
@@ -153,7 +164,7 @@ export class SecretReader {
   };
 
   /** Returns the mount at this path. Returns undefined if there is none, or if it was being disabled. */
-  findEngine(wantedPath = this.#options.engine): Mount | undefined {
+  findEngine(wantedPath: string): Mount | undefined {
     const mount = [...this.#table.mounts.values()].find(({ path }) => path === wantedPath);
     // When an engine is disabled, Vault marks it as tainted and then deletes its contents. So the records of
     // a tainted engine can be incomplete.
@@ -186,7 +197,10 @@ export class SecretReader {
     this.#previousMountCount = this.#table.mounts.size;
     // `auth/` sorts before `core/`, so the records of an auth method come before the mount table that names
     // it. Reading them needs a second pass.
-    if (hasNewMounts && this.findEngine()?.prefix.includes('auth/')) return true;
+    const wantsAuthMethod = this.#options.engines?.some((path) =>
+      this.findEngine(path)?.prefix.includes('auth/'),
+    );
+    if (hasNewMounts && wantsAuthMethod) return true;
     return this.#table.hasNewlyNamedNamespaces();
   }
 
@@ -250,7 +264,9 @@ export class SecretReader {
     if (!mount || !this.#mightContainWanted(mount.path)) return { kind: 'ignored', prefix };
     const { path, type, kvV2Prefix } = mount;
     if (type === 'transit') return { kind: 'transit keys', prefix, folder: `${path}keys/` };
-    if (type !== 'kv') return { kind: path === this.#options.engine ? 'raw records' : 'ignored', prefix };
+    const records = this.records.get(path);
+    if (type !== 'kv')
+      return records ? { kind: 'raw records', prefix, records } : { kind: 'ignored', prefix };
     if (kvV2Prefix === undefined) return { kind: 'kv-v1', prefix, folder: path };
     return { kind: 'kv-v2', prefix, mountPath: path, kvV2Prefix };
   }
@@ -263,7 +279,7 @@ export class SecretReader {
         this.#table.add(key, record);
         break;
       case 'raw records':
-        this.records.set(nameIn(section, key), this.#decrypt(key, record));
+        section.records.set(nameIn(section, key), this.#decrypt(key, record));
         break;
       case 'policies':
         this.#readPolicy(section, key, record);
@@ -288,7 +304,7 @@ export class SecretReader {
     const path = `${section.folder}${nameIn(section, key)}`;
     if (!this.#isWanted(path)) return;
     const policy = this.#barrier!.openJson(key, readValue(record), PolicySchema);
-    this.#addUnversioned(path, Buffer.from(policy.Raw));
+    this.#addUnversioned('policy', path, Buffer.from(policy.Raw));
   }
 
   /**
@@ -308,12 +324,16 @@ export class SecretReader {
     const policy = this.#decrypt(key, record);
     const archivedKeys = this.#archivedKeys.get(path) ?? null;
     // The JSON is joined as text, because parsing it would round the large numbers of RSA keys.
-    this.#addUnversioned(path, Buffer.from(`{"policy":${policy},"archived_keys":${archivedKeys}}`));
+    this.#addUnversioned(
+      'transit key',
+      path,
+      Buffer.from(`{"policy":${policy},"archived_keys":${archivedKeys}}`),
+    );
   }
 
   #readKvV1Secret(section: SecretSection, key: string, record: Buffer): void {
     const path = `${section.folder}${nameIn(section, key)}`;
-    if (this.#isWanted(path)) this.#addUnversioned(path, this.#decrypt(key, record));
+    if (this.#isWanted(path)) this.#addUnversioned('KV secret', path, this.#decrypt(key, record));
   }
 
   /**
@@ -386,17 +406,32 @@ export class SecretReader {
   /** Adds a secret of KV version 2. Its value follows in a later record. */
   #addVersioned(path: string, metadata: KvMetadata, fingerprint: string): void {
     const versions = metadata.readVersions();
-    const secret = { fingerprint, versions, settings: metadata.readSettings(), value: undefined };
+    const version = versions.findLast(({ isDestroyed }) => !isDestroyed);
+    const settings = metadata.readSettings();
+    const secret: StoredSecret = {
+      kind: 'KV secret',
+      fingerprint,
+      versions,
+      version,
+      settings,
+      value: undefined,
+    };
     this.found.set(path, secret);
-    const latest = versions.findLast(({ isDestroyed }) => !isDestroyed);
-    if (latest) this.#awaitingSalt.set(`${metadata.name}|${latest.number}`, secret);
+    if (version) this.#awaitingSalt.set(`${metadata.name}|${version.number}`, secret);
   }
 
-  #addUnversioned(path: string, value: Buffer): void {
+  #addUnversioned(kind: StoredSecret['kind'], path: string, value: Buffer): void {
     const { onName } = this.#options;
     const fingerprint = fingerprintOf(value);
     if (onName) onName(path, fingerprint);
-    else this.found.set(path, { fingerprint, versions: [], settings: {}, value: new Secret(String(value)) });
+    else
+      this.found.set(path, {
+        kind,
+        fingerprint,
+        versions: [],
+        settings: {},
+        value: new Secret(String(value)),
+      });
   }
 
   /**

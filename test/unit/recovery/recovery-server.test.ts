@@ -4,7 +4,7 @@ import { Progress } from '../../../src/base/progress.ts';
 import { MINUTE_MS } from '../../../src/base/units.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { RecoveryServer } from '../../../src/recovery/recovery-server.ts';
-import type { Snapshot } from '../../../src/recovery/select/choose.ts';
+import type { Snapshot } from '../../../src/recovery/select/read-snapshot.ts';
 import type { Server } from '../../../src/vault/http/server.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import type { ListedSnapshot } from '../../../src/recovery/select/usable.ts';
+import type { ListedSnapshot } from '../../../src/recovery/select/timeline.ts';
 import { findSignOfClone } from '../../../src/recovery/select/warning-signs.ts';
 import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
 

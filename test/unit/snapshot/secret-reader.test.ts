@@ -28,11 +28,11 @@ it('does not count the mount tables twice toward their limit of 16 MiB if it nee
   ];
   const archive = buildArchive({ entries, level: 0 });
   const unseal = { keys: [new Secret(KEY.toString('hex'))], kits: [] };
-  const reader = new SecretReader({ unseal, paths: ['auth/approle/'], engine: 'auth/approle/' });
+  const reader = new SecretReader({ unseal, paths: ['auth/approle/'], engines: ['auth/approle/'] });
   const readPass = async () => reader.finish(await verifyArchive(Readable.from([archive]), reader));
 
   // The records of an auth method come before its mount table, so the first pass asks for another.
   expect(await readPass()).toBe(true);
   expect(await readPass()).toBe(false);
-  expect(String(reader.records.get('role/app'))).toBe('{"name":"app"}');
+  expect(String(reader.records.get('auth/approle/')?.get('role/app'))).toBe('{"name":"app"}');
 });

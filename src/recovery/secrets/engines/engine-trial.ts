@@ -16,7 +16,7 @@ import * as kv from '../../../vault/kv.ts';
 import type { Recovery } from '../../recovery.ts';
 import { isOlderVersion, type RecoveryServer } from '../../recovery-server.ts';
 import { withEmptyServer } from '../../sandbox/sandbox.ts';
-import type { Snapshot } from '../../select/choose.ts';
+import type { Snapshot } from '../../select/read-snapshot.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { ENGINE_POST, ENGINE_TIMEOUT_MS, type Engine, enableEngine, parseEnginePath } from './engine.ts';
 import { writeRecords } from './write-records.ts';

@@ -6,7 +6,7 @@ import { MountTableSchema } from '../../../vault/api.ts';
 import { requestPath } from '../../../vault/http/request-path.ts';
 import type { Call } from '../../../vault/http/server.ts';
 import * as kv from '../../../vault/kv.ts';
-import type { Snapshot } from '../../select/choose.ts';
+import type { Snapshot } from '../../select/read-snapshot.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import type { SnapshotSecrets } from '../read-secrets.ts';
 

@@ -2,7 +2,7 @@
 // KV and transit are filled through their own API. Any other engine has data that its API cannot write, so
 // its *records*, the entries in Vault's storage, are copied with the sys/raw endpoint.
 //
-// This file finds disabled engines in snapshots, and decides whether they can come back.
+// This file decides whether a disabled engine can come back. `../search/engine-finder.ts` finds it in a snapshot.
 //
 // - `engine.ts` describes an engine, and enables an empty engine.
 // - `engine-access.ts` checks the operator's permissions, and that sys/raw is enabled.
@@ -10,23 +10,17 @@
 // - `engine-trial.ts` rehearses the use of sys/raw in an isolated server first.
 // - `engine-caveats.ts` says how the recovered engine differs from the engine that was disabled.
 
-import { formatCount } from '../../../base/units.ts';
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
 import { writeAuditLog } from '../../host-log.ts';
 import type { Recovery } from '../../recovery.ts';
-import { type ChoiceRules, type Snapshot, withSnapshot } from '../../select/choose.ts';
-import { findUnseenLeader } from '../../select/unseen-leader.ts';
-import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
+import type { Difference, RecoveryRequest } from '../difference.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
-import { decryptSnapshot } from '../read-secrets.ts';
-import { toUnseenLeaderCaveat } from '../search/search.ts';
-import type { SourceCheck } from '../search/source-check.ts';
 import { type Engine, formatDisableCommand, parseEnginePath, readEnabledMounts } from './engine.ts';
 import { requireRawAccess } from './engine-access.ts';
 import { listEngineCaveats } from './engine-caveats.ts';
 import { rehearseEngines } from './engine-trial.ts';
 import { writeEngine } from './write-engine.ts';
-import { INCOMPLETE_INFIX, splitRecords, writeRecords } from './write-records.ts';
+import { INCOMPLETE_INFIX, writeRecords } from './write-records.ts';
 
 /** These types of engines need no sys/raw: their own API can write everything that they contain. */
 const TYPES_WITHOUT_RAW = ['kv', 'generic', 'transit'];
@@ -82,45 +76,23 @@ export async function mightBeDisabledEngine(
   return true;
 }
 
-/**
- * For each disabled engine, finds the latest snapshot that contains it, and runs all checks that are possible
- * without changing the cluster.
- */
-export async function findEngines(
+/** Runs all checks of these engines that are possible without changing the cluster. */
+export async function checkEngines(
   recovery: Recovery,
   live: LiveCluster,
-  selected: Snapshot,
-  paths: readonly string[],
-  rules: ChoiceRules,
-  sources: SourceCheck,
-): Promise<readonly Difference[]> {
-  const engines = new Map<string, Engine>();
-  const seenPaths = new Set<string>();
-  for (const path of paths) {
-    const engine = await searchForEngine(recovery, live, selected, path, rules, sources, seenPaths);
-    if (engine) engines.set(path, engine);
-  }
-
-  const rawEngines = [...engines.values()].filter(needsSysRaw);
+  engines: readonly Engine[],
+): Promise<void> {
+  const rawEngines = engines.filter(needsSysRaw);
   for (const engine of rawEngines) await requireRawAccess(live, engine.path);
   if (rawEngines[0]) await rehearseEngines(recovery, live, rawEngines[0].snapshot, rawEngines);
-
-  // An engine that was not found might be in a snapshot on the disk of another node.
-  const unseen =
-    engines.size < paths.length ? await findUnseenLeader(recovery, new Date(0), rules) : undefined;
-  return paths.map((path): Difference => {
-    const engine = engines.get(path);
-    if (engine) return toDifference(recovery, live, engine);
-    const caveat = unseen ? toUnseenLeaderCaveat(path, unseen) : describeNotFound(path, seenPaths);
-    return { path, state: 'gone', caveats: [caveat] };
-  });
 }
 
-function needsSysRaw({ mount }: Engine): boolean {
+export function needsSysRaw({ mount }: Pick<Engine, 'mount'>): boolean {
   return !TYPES_WITHOUT_RAW.includes(mount.type);
 }
 
-function toDifference({ host }: Recovery, live: LiveCluster, engine: Engine): Difference {
+/** Returns the difference whose `write` enables the engine again, and fills it. */
+export function planEngine({ host }: Recovery, live: LiveCluster, engine: Engine): Difference {
   const { path, snapshot } = engine;
   const caveats = [...listEngineCaveats(engine)];
   const needsRaw = needsSysRaw(engine);
@@ -141,75 +113,4 @@ function toDifference({ host }: Recovery, live: LiveCluster, engine: Engine): Di
     caveats,
     write,
   };
-}
-
-/**
- * Reads the selected snapshot and then older snapshots, until a snapshot contains the engine. Returns
- * undefined if no snapshot contains it. The paths of all other engines that the search sees are added to
- * `seenPaths`, so that the caller can suggest them if the path was misspelled.
- */
-async function searchForEngine(
-  recovery: Recovery,
-  live: LiveCluster,
-  selected: Snapshot,
-  path: string,
-  rules: ChoiceRules,
-  sources: SourceCheck,
-  seenPaths: Set<string>,
-): Promise<Engine | undefined> {
-  const { print } = recovery;
-  const namespacePrefix = withNamespace(live, '');
-  const fullPath = withNamespace(live, path);
-  const decrypt = (snapshot: Snapshot) =>
-    decryptSnapshot(recovery, snapshot, { paths: [fullPath], engine: fullPath });
-  const enabledMounts = Object.entries(await readEnabledMounts(live, path));
-
-  let current = await decrypt(selected);
-  for (;;) {
-    const { snapshot, reader, clusterId } = current;
-    await sources.confirmOrigin(recovery, live, snapshot, clusterId);
-    reader.requireReadable();
-
-    const mount = reader.findEngine();
-    // The engine in this snapshot might still be enabled at another path. Then the operator has moved it
-    // away, to recover an older engine that had the same path. So continue with older snapshots, unless the
-    // operator has named this snapshot.
-    const [movedTo] = enabledMounts.find(([, { uuid }]) => mount && uuid === mount.entry.uuid) ?? [];
-    if (mount && (!movedTo || rules.snapshot)) {
-      const { found: secrets, records } = reader;
-      const unit = { kv: 'secret', transit: 'key' }[mount.type] ?? 'record';
-      print(`${snapshot.name}: contains ${path} with ${formatCount(secrets.size + records.size, unit)}`);
-      await sources.confirmRecent(recovery, snapshot);
-      const { product } = await live.server.describe();
-      return { path, mount, snapshot, secrets, ...splitRecords(records, product) };
-    }
-
-    const mountPaths = [...reader.mounts.values()];
-    const enclosing = mountPaths.find(
-      (mountPath) => mountPath !== fullPath && fullPath.startsWith(mountPath),
-    );
-    if (enclosing) throw insideEngineError(path, enclosing.slice(namespacePrefix.length));
-    const fact = movedTo ? `its ${path} is still enabled, as ${movedTo}` : `does not contain ${path}`;
-    print(`${snapshot.name}: ${fact}`);
-    for (const mountPath of mountPaths)
-      if (mountPath.startsWith(namespacePrefix)) seenPaths.add(mountPath.slice(namespacePrefix.length));
-
-    if (rules.snapshot) return undefined;
-    const olderRules = { before: snapshot.takenAt, isSpoolOptional: true };
-    const older = await ignoreCodes(withSnapshot(recovery, olderRules, decrypt), 'not_found');
-    if (older === undefined) return undefined;
-    current = older;
-  }
-}
-
-function insideEngineError(path: string, engine: string): SnapshotError {
-  const advice = `recover all of it with "vault-snapshotd recover ${engine}"`;
-  return new SnapshotError('refused', `is inside the disabled engine ${engine}`, { subject: path, advice });
-}
-
-function describeNotFound(subject: string, seenPaths: ReadonlySet<string>): Caveat {
-  const name = subject.replace(/\/+$/, '').toLowerCase();
-  const similar = [...seenPaths].filter((path) => path !== subject && path.toLowerCase().includes(name));
-  const hint = similar.length > 0 ? `Snapshots have ${similar.join(', ')}` : 'Auth methods are below auth/';
-  return { subject, message: 'no disabled engine found with this path', fix: `check the path. ${hint}` };
 }

@@ -1,69 +1,56 @@
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatTime } from '../../../base/units.ts';
 import { SnapshotError } from '../../../errors.ts';
-import { matchesWantedPath } from '../../../snapshot/barrier/secret-reader.ts';
-import { requireEngine } from '../../../vault/kv.ts';
-import type { Difference, RecoveryRequest } from '../difference.ts';
-import { type LiveCluster, withNamespace } from '../live-cluster.ts';
+import type { Difference } from '../difference.ts';
+import { withNamespace } from '../live-cluster.ts';
 import type { SnapshotSecrets } from '../read-secrets.ts';
-import { parseKeyBackup, type StoredKey, wasReplaced } from '../transit-key.ts';
+import { findKeyLoss, parseKeyBackup, type StoredKey } from '../transit-key.ts';
+import type { SearchContext } from './finder.ts';
+import { HistoryReader } from './history-reader.ts';
 
 /**
- * Follows transit keys back through the snapshots, to notice a key that was deleted and created again. Such a
- * key does not look lost, because its name is in every snapshot and in Vault. But Vault lacks the old key
- * material.
+ * Follows the transit keys that look unchanged back through the snapshots, and returns an error for each one that
+ * was trimmed, or deleted and created again. Such a key does not look lost, because its name is in every snapshot
+ * and in Vault. But Vault lacks the old key material.
  */
-export class KeyHistory {
-  readonly #live: LiveCluster;
-  readonly #requests: readonly RecoveryRequest[];
-  /**
-   * For each transit key, its state in the oldest snapshot that has been read so far. The map's keys are
-   * paths that include the namespace.
-   */
-  readonly #oldestSeen = new Map<string, StoredKey>();
-
-  constructor(live: LiveCluster, requests: readonly RecoveryRequest[]) {
-    this.#live = live;
-    this.#requests = requests;
+export async function findLostKeyVersions(
+  { recovery, live, sources: { walk } }: SearchContext,
+  first: SnapshotSecrets,
+  differences: readonly Difference[],
+): Promise<readonly Difference[]> {
+  const keyIn = ({ secrets }: SnapshotSecrets, path: string) => {
+    const secret = secrets.get(withNamespace(live, path));
+    return secret?.kind === 'transit key' && secret.value ? parseKeyBackup(secret.value.reveal()) : undefined;
+  };
+  /** The state of each key in the oldest snapshot that was read so far. */
+  const followed = new Map<string, StoredKey>();
+  for (const { path, state } of differences) {
+    const key = state === 'same' ? keyIn(first, path) : undefined;
+    if (key) followed.set(path, key);
   }
+  // This reads all snapshots, so it must not delay a recovery that has something to write.
+  if (followed.size === 0 || walk.request.snapshot || differences.some(({ write }) => write)) return [];
 
-  follows(request: RecoveryRequest): boolean {
-    return this.#requests.includes(request);
-  }
-
-  /**
-   * Call this for each snapshot, latest first. Returns the paths of the keys that were replaced after this
-   * snapshot.
-   */
-  add({ secrets }: SnapshotSecrets): readonly string[] {
-    const root = withNamespace(this.#live, '');
-    const replaced: string[] = [];
-    for (const [name, { value }] of secrets) {
-      if (!value || !this.#requests.some(({ path }) => matchesWantedPath(name, `${root}${path}`))) continue;
-      const key = parseKeyBackup(value.reveal());
-      if (key === undefined) continue;
-      const newer = this.#oldestSeen.get(name);
-      if (newer && wasReplaced(key, newer)) replaced.push(name.slice(root.length));
-      this.#oldestSeen.set(name, key);
+  const paths = [...followed.keys()].map((path) => withNamespace(live, path));
+  const history = await HistoryReader.open(recovery, live, walk, { paths, engines: [] });
+  const lost: Difference[] = [];
+  for await (const contents of history.skim(first.takenAt)) {
+    for (const [path, newer] of followed) {
+      const older = keyIn(contents, path) ?? newer;
+      followed.set(path, older);
+      const loss = findKeyLoss(older, newer);
+      if (!loss) continue;
+      followed.delete(path);
+      const command = `${recovery.formatCommand(contents.name, path)} --to ${toShellWord(`${path}-old`)}`;
+      const fact = `was ${loss} after ${formatTime(contents.takenAt)}, so Vault lacks the old key`;
+      const advice = `recover the old key under another name: ${command}`;
+      lost.push({
+        path,
+        state: new SnapshotError('refused', fact, { subject: path, advice }),
+        takenAt: contents.takenAt,
+      });
     }
-    return replaced;
+    if (followed.size === 0) break;
   }
-}
-
-export function describeReplacedKey(path: string, takenAt: Date): Difference {
-  const before = new Date(takenAt.getTime() + 1).toISOString();
-  const command = `vault-snapshotd recover ${toShellWord(path)} --before ${before} --to ${toShellWord(`${path}-old`)}`;
-  const fact = `was created again after ${formatTime(takenAt)}, so Vault lacks the old key`;
-  const advice = `recover the old key under another name: ${command}`;
-  return { path, state: new SnapshotError('refused', fact, { subject: path, advice }), takenAt };
-}
-
-export async function findKeyRequests(live: LiveCluster, requests: readonly RecoveryRequest[]) {
-  const keyRequests: RecoveryRequest[] = [];
-  for (const request of requests) {
-    if (request.path !== request.targetPath) continue;
-    const store = await requireEngine(live, request.path);
-    if (store.kind === 'keys') keyRequests.push(request);
-  }
-  return keyRequests;
+  return lost;
 }

@@ -1,8 +1,9 @@
-import type { SnapshotError } from '../../../errors.ts';
 import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
 import { matchesWantedPath, type StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
 import type { Recovery } from '../../recovery.ts';
-import { readHistory } from '../read-secrets.ts';
+import type { TimelineWalk } from '../../select/timeline-walk.ts';
+import type { LiveCluster } from '../live-cluster.ts';
+import { HistoryReader } from './history-reader.ts';
 
 /**
  * One version of an item, and the snapshots that have it. The field names appear in the output of
@@ -27,23 +28,27 @@ export interface VersionHistory {
 
 /**
  * Lists the versions of the items at these paths in all snapshots, latest first. If the latest snapshots lack
- * a path, `missingSince` has the time of the snapshot in which that path went missing. `readError` is set if
- * a snapshot cannot be read.
+ * a path, `missingSince` has the time of the snapshot in which that path went missing. `gaps` says why there
+ * might be more versions.
  */
-export async function listVersions(recovery: Recovery, paths: readonly string[], before: Date) {
+export async function listVersions(
+  recovery: Recovery,
+  live: LiveCluster,
+  walk: TimelineWalk,
+  paths: readonly string[],
+) {
   const versions = new Map<string, VersionHistory>();
   const missingSince = new Map<string, Date>();
   const seenPaths = new Set<string>();
-  const readErrors: SnapshotError[] = [];
-  const history = readHistory(recovery, paths, before, (error) => readErrors.push(error));
-  for await (const { takenAt, secrets } of history) {
+  const history = await HistoryReader.open(recovery, live, walk, { paths, engines: [] });
+  for await (const { takenAt, secrets } of history.skim()) {
     for (const path of paths) {
       if ([...secrets.keys()].some((name) => matchesWantedPath(name, path))) seenPaths.add(path);
       else if (!seenPaths.has(path)) missingSince.set(path, takenAt);
     }
     for (const [path, secret] of secrets) recordVersions(versions, path, secret, takenAt);
   }
-  return { versions: [...versions.values()], missingSince, readError: readErrors[0] };
+  return { versions: [...versions.values()], missingSince, gaps: await walk.findGaps(recovery) };
 }
 
 /** Adds the versions of one item in one snapshot to `histories`. The snapshots must come latest first. */
@@ -57,7 +62,7 @@ function recordVersions(
   // by the hash of its value (`fingerprint`).
   const versions: readonly Partial<SecretVersion>[] = secret.versions.length > 0 ? secret.versions : [{}];
   const latestFirst = versions.filter(({ isDestroyed }) => !isDestroyed).reverse();
-  for (const [index, { number: version, createdAt }] of latestFirst.entries()) {
+  for (const { number: version, createdAt } of latestFirst) {
     const written = createdAt?.toISOString();
     // The version number alone is not unique, because a secret that was deleted and written again begins with
     // version 1. So the ID also includes the time at which the version was written.
@@ -72,7 +77,7 @@ function recordVersions(
     };
     histories.set(id, history);
 
-    const isCurrentVersion = index === 0;
+    const isCurrentVersion = version === versions.at(-1)?.number;
     if (!isCurrentVersion) continue;
     history.first_seen = takenAt.toISOString();
     history.last_seen ??= history.first_seen;

@@ -1,8 +1,13 @@
+import type { SnapshotError } from '../../../errors.ts';
 import type { Recovery } from '../../recovery.ts';
 import { describeOtherCluster } from '../../restore/target.ts';
-import type { ChoiceRules, Snapshot } from '../../select/choose.ts';
-import { confirmNoUnseenLeader } from '../../select/unseen-leader.ts';
+import { confirmNotReplayed } from '../../select/choose.ts';
+import type { Gap } from '../../select/decide.ts';
+import type { Snapshot } from '../../select/read-snapshot.ts';
+import type { TimelineWalk } from '../../select/timeline-walk.ts';
+import { findSignOfClone } from '../../select/warning-signs.ts';
 import type { LiveCluster } from '../live-cluster.ts';
+import { authenticateSnapshot } from '../read-secrets.ts';
 import { confirmThreshold, type ThresholdRules } from '../threshold.ts';
 
 /**
@@ -11,13 +16,16 @@ import { confirmThreshold, type ThresholdRules } from '../threshold.ts';
  * question only once.
  */
 export class SourceCheck {
-  readonly #rules: ChoiceRules & ThresholdRules;
+  readonly walk: TimelineWalk;
+  readonly #rules: ThresholdRules;
   readonly #acceptedClusters = new Set<string | undefined>();
   /** The checksums of the archives whose threshold has passed the check. */
   readonly #acceptedThresholds = new Set<string>();
-  readonly #acceptedAges = new Set<string>();
+  /** The checksums of the archives that are known to be authentic, and from an accepted cluster. */
+  readonly #authentic = new Set<string>();
 
-  constructor(rules: ChoiceRules & ThresholdRules) {
+  constructor(walk: TimelineWalk, rules: ThresholdRules) {
+    this.walk = walk;
     this.#rules = rules;
   }
 
@@ -47,9 +55,32 @@ export class SourceCheck {
     if (seal) this.#acceptedThresholds.add(sha256);
   }
 
-  async confirmRecent(recovery: Recovery, snapshot: Snapshot): Promise<void> {
-    if (this.#acceptedAges.has(snapshot.summary.sha256)) return;
-    await confirmNoUnseenLeader(recovery, snapshot, this.#rules);
-    this.#acceptedAges.add(snapshot.summary.sha256);
+  /** Checks the origin of a snapshot that the keys have proven to be authentic. */
+  async confirmAuthentic(
+    recovery: Recovery,
+    live: LiveCluster,
+    { snapshot, clusterId }: Awaited<ReturnType<typeof authenticateSnapshot>>,
+  ): Promise<void> {
+    await this.confirmOrigin(recovery, live, snapshot, clusterId);
+    this.#authentic.add(snapshot.summary.sha256);
+  }
+
+  /**
+   * Makes all checks before an item is recovered from this snapshot. Throws if the snapshot might be forged. If
+   * there might be newer data, this returns the refusal instead, because other items can still be recovered.
+   */
+  async confirmSource(
+    recovery: Recovery,
+    live: LiveCluster,
+    snapshot: Snapshot,
+    item: { readonly path: string; readonly gaps: readonly Gap[] },
+  ): Promise<SnapshotError | undefined> {
+    if (!this.#authentic.has(snapshot.summary.sha256)) {
+      const checked = await confirmNotReplayed(recovery, this.walk, snapshot);
+      const cloneSign = findSignOfClone(snapshot, this.walk.timeline.listed);
+      if (cloneSign) recovery.print(cloneSign.message);
+      await this.confirmAuthentic(recovery, live, await authenticateSnapshot(recovery, checked));
+    }
+    return await this.walk.confirm(recovery, snapshot, item);
   }
 }

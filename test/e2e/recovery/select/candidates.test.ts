@@ -6,7 +6,7 @@ import { keyPrefix } from '../../../../src/base/object-key.ts';
 import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { Destination } from '../../../../src/cluster/cluster.ts';
 import type { Recovery } from '../../../../src/recovery/recovery.ts';
-import { findCandidates } from '../../../../src/recovery/select/candidates.ts';
+import { readTimeline } from '../../../../src/recovery/select/read-timeline.ts';
 import { FakeHost } from '../../../support/fakes/fake-host.ts';
 import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
 import { addSnapshot, destinationOf, snapshotNamesIn } from '../../../support/fixtures/cluster-fixture.ts';
@@ -16,17 +16,22 @@ const recoveryFrom = (destinations: readonly Destination[]) =>
     destinations,
     deleted: [],
     host: new FakeHost({}),
-    loaded: { values: { cluster: {} } },
+    loaded: { values: { cluster: {} }, destinations },
     print: () => undefined,
     signal: NEVER_ABORTED,
   }) as unknown as Recovery;
+
+async function findCandidates(destinations: readonly Destination[]) {
+  const { entries } = await readTimeline(recoveryFrom(destinations), {});
+  return entries.flatMap(({ candidates }) => candidates);
+}
 
 /** Returns a destination with snapshots of another tool, which stores no manifests. */
 function foreignDestination(names: readonly string[], staticName?: string): Destination {
   const object = { bytes: Buffer.from('archive'), modifiedAt: new Date() };
   const objects = new Map(names.map((name) => [name, object]));
   const storage = new MemoryStorage({ objects });
-  return { storage, prefix: keyPrefix(''), staticName, cache: new Map() } as unknown as Destination;
+  return destinationOf(storage, { prefix: keyPrefix(''), staticName });
 }
 
 it('prefers a snapshot with a time to one whose age is unknown', async () => {
@@ -36,7 +41,7 @@ it('prefers a snapshot with a time to one whose age is unknown', async () => {
     foreignDestination(['static.snap'], 'static'),
     foreignDestination([recent!]),
   ];
-  const { candidates } = await findCandidates(recoveryFrom(destinations), {});
+  const candidates = await findCandidates(destinations);
   expect(candidates.map(({ name }) => name)).toEqual([recent, old, 'static.snap']);
 });
 
@@ -60,13 +65,13 @@ it.each([49_800, 49_801])('finds the latest snapshot among 200 and %i older file
   const storage = createStorage(
     Array.from({ length: count }, (_, index) => new Date(firstMs - index * HOUR_MS)),
   );
-  const { candidates } = await findCandidates(recoveryFrom([destinationOf(storage)]), {});
+  const candidates = await findCandidates([destinationOf(storage)]);
   expect(candidates[0]?.name).toBe(snapshotNamesIn(storage).at(-1));
 });
 
 it('finds the latest snapshot even if an attacker has added 60,000 newer files', async () => {
   const firstMs = Date.now() - 2 * MINUTE_MS;
   const storage = createStorage(Array.from({ length: 60_000 }, (_, index) => new Date(firstMs + index)));
-  const { candidates } = await findCandidates(recoveryFrom([destinationOf(storage)]), {});
+  const candidates = await findCandidates([destinationOf(storage)]);
   expect(candidates[0]?.name).toBe(snapshotNamesIn(storage).at(-60_001));
 });

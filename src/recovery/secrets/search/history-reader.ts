@@ -1,0 +1,169 @@
+import * as v from 'valibot';
+import { formatCount } from '../../../base/units.ts';
+import { ignoreCodes } from '../../../errors.ts';
+import { SecretReader } from '../../../snapshot/barrier/secret-reader.ts';
+import * as kv from '../../../vault/kv.ts';
+import { writeAuditLog } from '../../host-log.ts';
+import type { Recovery } from '../../recovery.ts';
+import type { Candidate } from '../../select/candidates.ts';
+import { fetchCandidate, type Snapshot } from '../../select/read-snapshot.ts';
+import type { TimelineWalk } from '../../select/timeline-walk.ts';
+import { type LiveCluster, withNamespace } from '../live-cluster.ts';
+import { decryptSnapshot, type SnapshotSecrets } from '../read-secrets.ts';
+
+/** What a verified snapshot has at the wanted paths. */
+export interface DecryptedSnapshot extends SnapshotSecrets {
+  readonly snapshot: Snapshot;
+  readonly reader: SecretReader;
+}
+
+/** The paths to read, with their namespace. Those of disabled engines are in both lists. */
+interface WantedPaths {
+  readonly paths: readonly string[];
+  readonly engines: readonly string[];
+}
+
+const MountUuids = v.nullish(v.record(v.string(), v.object({ uuid: v.optional(v.string()) })), {});
+/** Vault shows every token the mounts in which it has some permission. */
+const VisibleMountsResponse = v.object({ secret: MountUuids, auth: MountUuids });
+
+/**
+ * Decrypts the wanted paths in one snapshot after the other, latest first. It follows each engine by its UUID,
+ * so that after `vault secrets move`, older snapshots show its secrets under the new path, too.
+ */
+export class HistoryReader {
+  /** The latest known path of each mount, by its UUID: from Vault, or from the snapshots that were read so far. */
+  readonly laterPaths = new Map<string, string>();
+  /** The new path of each mount that was moved after one of those snapshots, by its old path. */
+  readonly moves = new Map<string, string>();
+  readonly #recovery: Recovery;
+  readonly #walk: TimelineWalk;
+  readonly #wanted: WantedPaths;
+
+  private constructor(recovery: Recovery, walk: TimelineWalk, wanted: WantedPaths) {
+    this.#recovery = recovery;
+    this.#walk = walk;
+    this.#wanted = wanted;
+  }
+
+  static async open(
+    recovery: Recovery,
+    live: LiveCluster,
+    walk: TimelineWalk,
+    wanted: WantedPaths,
+  ): Promise<HistoryReader> {
+    const history = new HistoryReader(recovery, walk, wanted);
+    const mounts = await ignoreCodes(
+      kv.getParsed(live, 'sys/internal/ui/mounts', VisibleMountsResponse),
+      'vault_denied',
+    );
+    const authMethods = Object.entries(mounts?.auth ?? {}).map(
+      ([path, mount]) => [`auth/${path}`, mount] as const,
+    );
+    for (const [path, { uuid }] of [...Object.entries(mounts?.secret ?? {}), ...authMethods]) {
+      const fullPath = withNamespace(live, path);
+      // In a snapshot that the operator has named, an engine that was moved away keeps its old path.
+      const isFollowed =
+        !walk.request.snapshot || wanted.paths.some((wantedPath) => wantedPath.startsWith(fullPath));
+      if (uuid && isFollowed) history.laterPaths.set(uuid, fullPath);
+    }
+    return history;
+  }
+
+  /** Decrypts the snapshot with which the search begins, and throws unless it is authentic. */
+  async readFirst(verified: Snapshot) {
+    const options = { ...this.#wanted, laterPaths: this.laterPaths };
+    const { snapshot, reader, clusterId } = await decryptSnapshot(this.#recovery, verified, options);
+    return { snapshot, reader, clusterId, takenAt: snapshot.takenAt, secrets: await this.#collect(reader) };
+  }
+
+  /** Yields each intact snapshot from before this time. */
+  readOlder(before: Date): AsyncIterable<DecryptedSnapshot> {
+    return this.#readEach(before, async (candidate, onBytes) => {
+      const reader = this.#createReader({ stopsEarly: false });
+      const snapshot = await fetchCandidate(candidate, this.#recovery, { reader, onBytes });
+      return { snapshot, reader, takenAt: snapshot.takenAt };
+    });
+  }
+
+  /**
+   * Yields the items in each snapshot, but stops reading a snapshot when all paths are found. So it is not
+   * verified, and its values must not be written to Vault.
+   */
+  skim(before?: Date): AsyncIterable<SnapshotSecrets & { readonly name: string }> {
+    return this.#readEach(before, async (candidate, onBytes) => {
+      const reader = this.#createReader({ stopsEarly: true });
+      await fetchCandidate(candidate, this.#recovery, { reader, onBytes }).catch((error: unknown) => {
+        // The reader throws on purpose, to end the download.
+        if (!reader.isComplete()) throw error;
+      });
+      return { name: candidate.name, reader, takenAt: candidate.takenAt ?? this.#recovery.host.clock.now() };
+    });
+  }
+
+  #createReader({ stopsEarly }: { readonly stopsEarly: boolean }): SecretReader {
+    return new SecretReader({
+      ...this.#wanted,
+      unseal: this.#recovery.unseal,
+      laterPaths: this.laterPaths,
+      stopsEarly,
+    });
+  }
+
+  async *#readEach<Result extends { readonly reader: SecretReader }>(
+    before: Date | undefined,
+    read: (candidate: Candidate, onBytes: (bytes: number) => void) => Promise<Result>,
+  ) {
+    const recovery = this.#recovery;
+    await this.#walk.extend(recovery);
+    const entries = this.#walk.timeline.entries.filter(
+      ({ takenAt, candidates }) => candidates.length > 0 && (!before || takenAt < before),
+    );
+    if (entries.length > 0) {
+      const range = `${entries.at(-1)!.takenAt.toISOString()} to ${entries[0]!.takenAt.toISOString()}`;
+      const paths = this.#wanted.paths.join(', ');
+      writeAuditLog(
+        `reads ${paths} from ${formatCount(entries.length, 'snapshot')}, ${range}`,
+        recovery.host,
+      );
+    }
+
+    const totalBytes = entries.reduce((sum, { candidates }) => sum + candidates[0]!.size, 0);
+    let doneBytes = 0;
+    // The caller can start a step of its own in between, which is then shown instead.
+    const { onProgress, end } = recovery.progress.start('searching older snapshots', 'background');
+    const readCopy = async (candidate: Candidate) => {
+      const result = await read(candidate, (bytes) => onProgress(doneBytes + bytes, totalBytes));
+      result.reader.requireReadable();
+      doneBytes += candidate.size;
+      return result;
+    };
+    try {
+      for await (const result of this.#walk.readEach(recovery, readCopy, before))
+        yield { ...result, secrets: await this.#collect(result.reader) };
+    } finally {
+      end();
+    }
+  }
+
+  /**
+   * Notes the paths of a snapshot's mounts, and returns its items. Policies also protect names, so an item is left
+   * out if the operator cannot list its folder in Vault, unless they have named the item or its disabled engine.
+   */
+  async #collect(reader: SecretReader): Promise<SnapshotSecrets['secrets']> {
+    reader.requireReadable();
+    for (const [uuid, path] of reader.mounts) {
+      const laterPath = this.laterPaths.get(uuid) ?? path;
+      this.laterPaths.set(uuid, laterPath);
+      if (laterPath !== path && !this.moves.has(path)) this.moves.set(path, laterPath);
+    }
+
+    const { paths, engines } = this.#wanted;
+    const visible = new Map(reader.found);
+    for (const path of reader.found.keys()) {
+      const isNamed = paths.includes(path) || engines.some((engine) => path.startsWith(engine));
+      if (!isNamed && (await this.#recovery.canList?.(path)) === false) visible.delete(path);
+    }
+    return visible;
+  }
+}

@@ -1,0 +1,284 @@
+// Collects what the destinations and Vault know about the cluster's snapshots, and builds the timeline from it.
+
+import { baseName } from '../../base/object-key.ts';
+import { pause } from '../../base/time/clock.ts';
+import { intervalMs } from '../../base/time/schedule.ts';
+import { formatDuration, formatTime } from '../../base/units.ts';
+import { type Catalog, findExemptFromExpiry } from '../../catalog/catalog.ts';
+import { readCatalog } from '../../catalog/catalog-file.ts';
+import { type Listing, type ListOptions, listSnapshots, MAX_SNAPSHOTS } from '../../catalog/listing.ts';
+import type { Destination } from '../../cluster/cluster.ts';
+import { graceMs } from '../../cluster/due.ts';
+import { formatMessage, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
+import { snapshotNameOf, takenAt } from '../../snapshot/name.ts';
+import { MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
+import type { Recovery } from '../recovery.ts';
+import { findNamed, openArchiveFile, type SnapshotSelector } from './candidates.ts';
+import type { Gap } from './decide.ts';
+import { readAnnouncedSnapshot } from './live-canary.ts';
+import {
+  describeCopies,
+  mergeCopies,
+  sortTrustedFirst,
+  type Timeline,
+  type TimelineEntry,
+  UNKNOWN_TIME,
+} from './timeline.ts';
+import { isTooOldToCompare, isVerifiedBefore } from './warning-signs.ts';
+
+/** How many manifests are read first at each destination. This is enough for two days of hourly snapshots. */
+const FIRST_PAGE_SIZE = 50;
+/** How long a daemon gets to store the manifest of a snapshot that has just appeared. */
+const MANIFEST_DELAY_MS = 1_000;
+
+/**
+ * Reads the timeline up to the selected time. For a named snapshot, it only has that one. With the depth
+ * `recent`, it can end after a week, because reading all manifests takes long. If it has no entries, every
+ * destination has responded.
+ */
+export async function readTimeline(
+  recovery: Recovery,
+  { snapshot, before }: SnapshotSelector,
+  depth: 'recent' | 'all' = 'recent',
+): Promise<Timeline> {
+  if (snapshot) return await readNamed(recovery, snapshot);
+  const limit = depth === 'all' ? Number.POSITIVE_INFINITY : FIRST_PAGE_SIZE;
+  const timeline = await listTimeline(recovery, before, limit);
+  const [latest] = timeline.entries;
+  const isBeingStored =
+    latest?.candidates.length === 0 && latest.gaps.some(({ kind }) => kind === 'being stored');
+  if (!isBeingStored) return timeline;
+  await pause(MANIFEST_DELAY_MS, recovery.signal);
+  return await listTimeline(recovery, before, limit);
+}
+
+async function readNamed(recovery: Recovery, name: string): Promise<Timeline> {
+  const { destinations, deleted, signal } = recovery;
+  const toTimeline = (candidates: TimelineEntry['candidates'], blindSpots: readonly Gap[]) => {
+    const entries = candidates[0]
+      ? [{ takenAt: candidates[0].takenAt ?? UNKNOWN_TIME, candidates, gaps: [] }]
+      : [];
+    return { entries, blindSpots, listed: [], seesAllSnapshots: false };
+  };
+  if (name.includes('/')) return toTimeline([await openArchiveFile(name, destinations[0]?.signatures)], []);
+
+  // An attacker might have deleted or replaced the named snapshot. A versioned bucket keeps the original, so
+  // search the old versions in such buckets, too.
+  const [{ results, errors, blindSpots }, originals] = await Promise.all([
+    askDestinations(recovery, (destination) => findNamed(destination, name, signal)),
+    Promise.all(deleted.map((destination) => ignoreFailure(findNamed(destination, name, signal), signal))),
+  ]);
+  const candidates = [...results, ...originals].filter((candidate) => candidate !== undefined);
+  if (candidates.length === 0 && errors[0]) throw errors[0];
+  // Under a static name, the copies can be different snapshots.
+  return toTimeline(
+    sortTrustedFirst(candidates).sort((a, b) => Number(b.takenAt ?? 0) - Number(a.takenAt ?? 0)),
+    blindSpots,
+  );
+}
+
+async function listTimeline(recovery: Recovery, before: Date | undefined, limit: number): Promise<Timeline> {
+  const { loaded, host, signal } = recovery;
+  // Ask Vault before the destinations. Otherwise, a snapshot that is stored in between would seem to be elsewhere.
+  const announced = await readAnnouncedSnapshot(recovery);
+  const now = host.clock.now();
+  const clusterId = loaded.values.cluster.id;
+  const {
+    results: histories,
+    errors,
+    blindSpots,
+  } = await askDestinations(recovery, (destination) =>
+    listDestination(destination, { clusterId, before, limit }, now, signal),
+  );
+  if (errors[0] && histories.every(({ snapshots }) => snapshots.length === 0)) throw errors[0];
+
+  const copies = histories.flatMap((history) => describeCopies(history, { now, clusterId }));
+  const isAnnouncedHere = copies.some((copy) => copy.takenAt.toISOString() === announced?.taken_at);
+  if (announced && !isAnnouncedHere) copies.push(describeAnnounced(announced, host.hostname));
+
+  // The timeline is only complete as far back as the shortest listing.
+  const cutoffMs = Math.max(0, ...histories.map(({ truncatedBefore }) => Number(truncatedBefore ?? 0)));
+  const isInRange = ({ takenAt }: TimelineEntry) =>
+    takenAt.getTime() >= cutoffMs && (!before || takenAt < before);
+  const entries = mergeCopies(copies.filter(isInRange));
+
+  blindSpots.push(...histories.flatMap(({ catalogGap }) => catalogGap ?? []));
+  const shared = histories.filter(
+    ({ destination, snapshots }) => !destination.storage.definition.isLocal && snapshots.length > 0,
+  );
+  const seesAllSnapshots = shared.length === loaded.destinations.length;
+  // Without the daemon's record in Vault, only the schedule can suggest that there is a newer snapshot.
+  const overdue = before || announced ? undefined : findOverdue(recovery, entries, now);
+  if (overdue)
+    blindSpots.push({ kind: seesAllSnapshots && !recovery.live ? 'overdue' : 'elsewhere', error: overdue });
+
+  const listed = histories.flatMap(({ destination, snapshots }) =>
+    snapshots.map((snapshot) => ({ ...snapshot, destinationName: destination.storage.name })),
+  );
+  listed.sort((a, b) => (a.taken_at < b.taken_at ? 1 : -1));
+  return {
+    entries,
+    blindSpots,
+    listed,
+    seesAllSnapshots,
+    truncatedBefore: cutoffMs > 0 ? new Date(cutoffMs) : undefined,
+  };
+}
+
+/** Asks all destinations at once. One that fails is a blind spot, unless it is declared to deny reading. */
+async function askDestinations<Result>(
+  { destinations, signal }: Recovery,
+  ask: (destination: Destination) => Promise<Result>,
+) {
+  const results: Result[] = [];
+  const errors: SnapshotError[] = [];
+  const blindSpots: Gap[] = [];
+  for (const [index, outcome] of (await Promise.allSettled(destinations.map(ask))).entries()) {
+    if (outcome.status === 'fulfilled') {
+      results.push(outcome.value);
+      continue;
+    }
+    const error = toExpectedError(outcome.reason, signal);
+    errors.push(error);
+    if (destinations[index]?.isWriteOnly && error.code === 'storage_denied') continue;
+    blindSpots.push({
+      kind: 'unreadable',
+      error: error.reworded({ message: `skipped a destination: ${error.message}` }),
+    });
+  }
+  return { results, errors, blindSpots };
+}
+
+async function listDestination(
+  destination: Destination,
+  options: ListOptions,
+  now: Date,
+  signal: AbortSignal,
+) {
+  const end = options.before ?? new Date(now.getTime() + MAX_CLOCK_SKEW_MS);
+  const listing = await listRecent(destination, options, end, signal);
+  const { snapshots, truncatedBefore } = listing;
+  const { catalog, catalogGap } = await tryReadCatalog(destination, listing, signal);
+  const missing = findMissing(destination, listing, catalog, now);
+  return { destination, snapshots, missing, truncatedBefore, catalogGap };
+}
+
+/**
+ * Lists snapshots in growing pages, latest first. It stops when the list has a usable snapshot and reaches
+ * back a week before `end`. With an infinite limit, it lists all snapshots.
+ *
+ * The whole week is needed because `findSignOfReplay` compares the chosen snapshot with that week's
+ * snapshots, to detect an old snapshot under a new name. With a fixed page size, an attacker could hide them
+ * by adding many snapshots.
+ */
+async function listRecent(
+  destination: Destination,
+  { clusterId, before, limit = FIRST_PAGE_SIZE }: ListOptions,
+  end: Date,
+  signal: AbortSignal,
+): Promise<Listing> {
+  const options: ListOptions = { clusterId, before, limit: Math.min(limit, MAX_SNAPSHOTS) };
+  const listing = await listSnapshots(destination, options, signal);
+  const { snapshots, truncatedBefore: rest } = listing;
+  if (!rest) return listing;
+
+  const wantsAll = limit === Number.POSITIVE_INFINITY;
+  const hasUsable = snapshots.some((snapshot) => isVerifiedBefore(snapshot, end));
+  const coversWeek = snapshots.some((snapshot) => isTooOldToCompare(snapshot, end));
+  if (hasUsable && coversWeek && !wantsAll) return listing;
+
+  const older = await listRecent(destination, { clusterId, before: rest, limit: 4 * limit }, end, signal);
+  // Keep only the first few snapshots that are not verified, so that a million of them cannot fill the
+  // memory.
+  const kept = snapshots.filter(({ state }, index) => state === 'verified' || index < FIRST_PAGE_SIZE);
+  // A snapshot without a time in its name appears on every page. Remove such snapshots from the later pages,
+  // so that they are not listed twice.
+  const dated = older.snapshots.filter(({ name }) => takenAt(name));
+  return { ...listing, snapshots: [...kept, ...dated], truncatedBefore: older.truncatedBefore };
+}
+
+/** Returns the latest readable catalog. If a later revision is unreadable, a missing snapshot can go unnoticed. */
+async function tryReadCatalog(
+  destination: Destination,
+  listing: Listing,
+  signal: AbortSignal,
+): Promise<{ readonly catalog: Catalog | undefined; readonly catalogGap?: Gap }> {
+  const reading = await readCatalog(destination, listing, { seen: [] }, signal).catch(
+    (error: unknown) => ({ result: 'unreadable', error: toExpectedError(error, signal) }) as const,
+  );
+  const catalog = reading.result === 'read' ? reading.catalog : undefined;
+  const subject = destination.storage.name;
+  const [rejected] = destination.rejectedCatalogs.values();
+  const reason = reading.result === 'unreadable' ? formatMessage(reading.error, subject) : rejected?.message;
+  if (reason === undefined) return { catalog };
+
+  const advice = 'run "vault-snapshotd list", and check that no recent snapshot is missing';
+  const error = new SnapshotError('check_failed', `cannot tell whether a snapshot is missing: ${reason}`, {
+    subject,
+    advice,
+  });
+  return { catalog, catalogGap: { kind: 'unreadable', error } };
+}
+
+/** Returns the names of the recorded snapshots that are gone, except those that were meant to be deleted. */
+function findMissing(
+  { expiresAfterMs = Number.POSITIVE_INFINITY }: Destination,
+  { snapshots, leftovers, truncatedBefore }: Listing,
+  catalog: Catalog | undefined,
+  now: Date,
+): readonly string[] {
+  // A snapshot that a recovery has saved only gets into the catalog later, so the manifests count, too.
+  const names = new Set([
+    ...(catalog?.files ?? []),
+    ...leftovers.flatMap((key) => snapshotNameOf(baseName(key)) ?? []),
+  ]);
+  for (const { name } of snapshots) names.delete(name);
+  for (const name of catalog?.obsolete ?? []) names.delete(name);
+
+  const exemptFromExpiry = findExemptFromExpiry(catalog, now);
+  return [...names].filter((name) => {
+    const time = takenAt(name);
+    if (!time || (truncatedBefore && time < truncatedBefore)) return false;
+    return now.getTime() - time.getTime() < expiresAfterMs || exemptFromExpiry.has(name);
+  });
+}
+
+/** Describes the latest snapshot according to Vault, which none of the destinations here has. */
+function describeAnnounced(
+  { name, node, taken_at }: Readonly<Record<'name' | 'node' | 'taken_at', string>>,
+  hostname: string,
+): TimelineEntry {
+  const time = new Date(taken_at);
+  const advice =
+    node === hostname
+      ? "check that this command uses all of the daemon's destinations"
+      : `run this on ${node}`;
+  const error = new SnapshotError('not_found', `is not here, but ${node} stored it at ${formatTime(time)}`, {
+    subject: name,
+    advice,
+  });
+  return { takenAt: time, candidates: [], gaps: [{ kind: 'elsewhere', error }] };
+}
+
+function findOverdue(
+  recovery: Recovery,
+  entries: readonly TimelineEntry[],
+  now: Date,
+): SnapshotError | undefined {
+  const latest = entries.find(({ gaps }) => !gaps.some(({ kind }) => kind === 'other cluster'))?.takenAt;
+  if (!latest || latest <= UNKNOWN_TIME || isOnSchedule(recovery, latest, now)) return undefined;
+  const age = formatDuration(now.getTime() - latest.getTime());
+  const fact = `the latest snapshot here is ${age} old, but another node or destination might have a newer one`;
+  return new SnapshotError('refused', fact, { advice: 'run this there' });
+}
+
+/**
+ * Whether a snapshot from `takenAt` can still be the latest snapshot at the time `end`. That is the case if
+ * no destination's schedule expects another snapshot by then.
+ */
+export function isOnSchedule({ destinations }: Recovery, takenAt: Date, end: Date): boolean {
+  const maxAgesMs = destinations.map(
+    ({ rule }) => intervalMs(rule, takenAt) + graceMs(rule, takenAt.toISOString()),
+  );
+  return end.getTime() - takenAt.getTime() <= Math.min(...maxAgesMs);
+}

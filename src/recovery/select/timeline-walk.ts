@@ -1,0 +1,253 @@
+import { formatCount, formatTime } from '../../base/units.ts';
+import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import { isDamage } from '../../storage/snapshots/markers.ts';
+import type { Recovery } from '../recovery.ts';
+import type { Candidate, SnapshotSelector } from './candidates.ts';
+import { decide, type Gap, type Purpose } from './decide.ts';
+import { explainFault, type Snapshot } from './read-snapshot.ts';
+import { readTimeline } from './read-timeline.ts';
+import { listClusterIds, type Timeline, type TimelineEntry } from './timeline.ts';
+import { findUnseenLeader } from './unseen-leader.ts';
+
+/** Which snapshot a command wants, and what for. */
+export interface SnapshotRequest extends SnapshotSelector {
+  readonly purpose: Purpose;
+  /** Reports a copy of a snapshot that cannot be read. It is called before the next copy is read. */
+  readonly onFault?: (candidate: Candidate, fault: SnapshotError) => void;
+  /** Whether the command also works without a temporary file. Each `read` then downloads the snapshot. */
+  readonly isSpoolOptional?: boolean;
+}
+
+/**
+ * What a command takes from a snapshot. Only a search for `items` reads safety snapshots: the operator has
+ * discarded that state as a whole, but it can have the last value of a secret.
+ */
+type WalkScope = 'whole snapshot' | 'items';
+
+/** Limits the list of skipped snapshots, because an attacker can store thousands. */
+const MAX_SKIPPED = 20;
+/** After this many snapshots in a row, a failing destination or a missing `identity` ends the walk. */
+const MAX_CONSECUTIVE_FAILURES = 3;
+
+/**
+ * Goes back through the timeline, and remembers every snapshot that it had to skip. Before a command uses the
+ * data of a snapshot, it must call `confirm`.
+ */
+export class TimelineWalk {
+  readonly request: SnapshotRequest;
+  readonly #scope: WalkScope;
+  #timeline: Timeline;
+  readonly #skipped = new Map<TimelineEntry, readonly Gap[]>();
+  /** The operator's answers by objection, so that no question is asked twice. */
+  readonly #answers = new Map<string, boolean>();
+  readonly #unseenLeaders = new Map<number, Gap | undefined>();
+
+  private constructor(request: SnapshotRequest, scope: WalkScope, timeline: Timeline) {
+    this.request = request;
+    this.#scope = scope;
+    this.#timeline = timeline;
+  }
+
+  static async start(recovery: Recovery, request: SnapshotRequest, scope: WalkScope): Promise<TimelineWalk> {
+    const timeline = await readTimeline(recovery, request);
+    refuseOtherCluster(recovery, timeline);
+    for (const { error } of timeline.blindSpots) recovery.print(error.message);
+    return new TimelineWalk(request, scope, timeline);
+  }
+
+  get timeline(): Timeline {
+    return this.#timeline;
+  }
+
+  /** Adds the rest of the history to the timeline, which at first only has the recent snapshots. */
+  async extend(recovery: Recovery): Promise<void> {
+    const { entries, blindSpots, listed, truncatedBefore: before } = this.#timeline;
+    if (before === undefined) return;
+    const older = await readTimeline(recovery, { before }, 'all');
+    this.#timeline = {
+      ...this.#timeline,
+      truncatedBefore: undefined,
+      entries: [...entries, ...older.entries],
+      blindSpots: [...blindSpots, ...older.blindSpots],
+      listed: [...listed.filter(({ taken_at }) => new Date(taken_at) >= before), ...older.listed],
+    };
+  }
+
+  /**
+   * Yields the result of `read` for each snapshot, latest first, or only for those from before a time. If `read`
+   * fails, it gets the next copy. If it fails for all copies, the snapshot is skipped.
+   */
+  async *readEach<Result>(
+    recovery: Recovery,
+    read: (candidate: Candidate) => Promise<Result>,
+    before?: Date,
+  ): AsyncGenerator<Result, void> {
+    let consecutiveFailures = 0;
+    for await (const entry of this.#usableEntries(recovery, before)) {
+      const outcome = await this.#readAnyCopy(recovery, entry, read);
+      if ('result' in outcome) {
+        consecutiveFailures = 0;
+        this.#skipped.delete(entry);
+        yield outcome.result;
+        continue;
+      }
+      const { faults } = outcome;
+      this.#skipped.set(entry, [...faults.map(toGap), ...entry.gaps]);
+      // A report on an older snapshot would hide that the selected one has failed.
+      if (this.#scope === 'whole snapshot' && this.request.purpose === 'inspect') return;
+      consecutiveFailures = faults.every(affectsOtherSnapshots) ? consecutiveFailures + 1 : 0;
+      if (consecutiveFailures === MAX_CONSECUTIVE_FAILURES) return;
+    }
+  }
+
+  /** Yields the entries that are worth reading, and records and prints the others. */
+  async *#usableEntries(recovery: Recovery, before: Date | undefined): AsyncGenerator<TimelineEntry, void> {
+    const unprinted: Gap[] = [];
+    for (let index = 0; ; index++) {
+      if (index === this.#timeline.entries.length) await this.extend(recovery);
+      const entry = this.#timeline.entries[index];
+      if (entry === undefined) break;
+      if (before && entry.takenAt >= before) continue;
+
+      const isDiscarded = entry.replacedBy !== undefined && this.#scope === 'whole snapshot';
+      if (entry.candidates.length > 0 && !isDiscarded) {
+        printSkipped(recovery, unprinted.splice(0));
+        yield entry;
+      } else if (!this.#skipped.has(entry)) {
+        const gaps = [...entry.candidates.map(describeSafetySnapshot), ...entry.gaps];
+        this.#skipped.set(entry, gaps);
+        unprinted.push(...gaps);
+      }
+    }
+    printSkipped(recovery, unprinted);
+  }
+
+  async #readAnyCopy<Result>(
+    { print, signal }: Recovery,
+    { candidates }: TimelineEntry,
+    read: (candidate: Candidate) => Promise<Result>,
+  ): Promise<{ readonly result: Result } | { readonly faults: readonly SnapshotError[] }> {
+    const faults: SnapshotError[] = [];
+    for (const candidate of candidates) {
+      try {
+        return { result: await read(candidate) };
+      } catch (error) {
+        // These are no faults of a copy: this host has no room, or the caller has to make an emergency kit first.
+        if (hasCode(error, 'spool_failed', 'not_opened')) throw error;
+        const fault = explainFault(toExpectedError(error, signal), candidate);
+        this.request.onFault?.(candidate, fault);
+        if (this.#skipped.size < MAX_SKIPPED) print(`skipped ${fault.message}`);
+        faults.push(fault);
+      }
+    }
+    return { faults };
+  }
+
+  /** Returns why the snapshots after this one were skipped. Without a snapshot, that is all skipped ones. */
+  listSkipped(snapshot?: Pick<Snapshot, 'name' | 'takenAt'>): readonly Gap[] {
+    const gaps: Gap[] = [];
+    for (const [{ takenAt, replacedBy }, reasons] of this.#skipped) {
+      if (snapshot && takenAt <= snapshot.takenAt) continue;
+      // With an earlier restore, the operator has already chosen this snapshot over that safety snapshot.
+      if (snapshot && this.#scope === 'whole snapshot' && replacedBy?.includes(snapshot.name)) continue;
+      gaps.push(...reasons);
+    }
+    return gaps;
+  }
+
+  /** Returns where there might be data that is newer than this snapshot, or without one, any data not seen yet. */
+  async findGaps(recovery: Recovery, snapshot?: Snapshot): Promise<readonly Gap[]> {
+    if (this.request.snapshot) return [];
+    const sinceMs = snapshot?.takenAt.getTime() ?? 0;
+    if (!this.#unseenLeaders.has(sinceMs)) {
+      const error = await findUnseenLeader(recovery, this.#timeline, new Date(sinceMs), this.request.before);
+      this.#unseenLeaders.set(sinceMs, error && { kind: 'elsewhere', error });
+    }
+    const gaps = [
+      ...this.listSkipped(snapshot),
+      ...this.#timeline.blindSpots,
+      this.#unseenLeaders.get(sinceMs),
+    ];
+    return gaps.filter((gap) => gap !== undefined);
+  }
+
+  /**
+   * Decides whether the data of this snapshot can be used, and asks the operator if necessary. Returns the
+   * refusal if it cannot. A search passes the path that it wants to recover, and the gaps that it has found itself.
+   */
+  async confirm(
+    recovery: Recovery,
+    snapshot: Snapshot,
+    item?: { readonly path: string; readonly gaps: readonly Gap[] },
+  ): Promise<SnapshotError | undefined> {
+    const { confirm, print } = recovery;
+    const { purpose } = this.request;
+    const { name, takenAt } = snapshot;
+    const gaps = [...(item?.gaps ?? []), ...(await this.findGaps(recovery, snapshot))];
+    const isNamed = Boolean(this.request.snapshot);
+    const decision = decide(gaps, { purpose, isNamed, canAsk: confirm !== undefined });
+    const describe = ({ error }: Gap) => `${name}: might be outdated: ${error.message}`;
+    const warnings = limitGaps(gaps).map(describe);
+    if (decision.action === 'use') {
+      for (const warning of warnings) print(warning);
+      return undefined;
+    }
+
+    const objection = warnings.join('\n');
+    if (decision.action === 'ask' && !this.#answers.has(objection)) {
+      for (const warning of warnings) print(warning);
+      print(`fix: ${adviseOn(decision.gap)}`);
+      this.#answers.set(objection, await confirm!(`Use ${name} anyway?`));
+    }
+    if (this.#answers.get(objection)) return undefined;
+    const command = recovery.formatCommand(name, item?.path);
+    const advice = `${adviseOn(decision.gap)}. To use the data from ${formatTime(takenAt)} anyway, run: ${command}`;
+    return new SnapshotError('refused', describe(decision.gap), { advice });
+  }
+}
+
+/**
+ * Throws unless all candidates are from the configured cluster. If the configuration has no `cluster.id`,
+ * they must all be from the same cluster.
+ */
+function refuseOtherCluster({ loaded }: Recovery, timeline: Timeline): void {
+  const clusterIds = listClusterIds(timeline);
+  const expectedId = loaded.values.cluster.id ?? clusterIds[0];
+  const otherId = clusterIds.find((id) => id !== expectedId);
+  if (otherId)
+    throw new SnapshotError('refused', `found a snapshot from cluster ${otherId}, not from ${expectedId}`, {
+      advice: 'set "cluster.id" to the cluster that you want to recover, and check "addr"',
+    });
+}
+
+function toGap(fault: SnapshotError): Gap {
+  return { kind: isDamage(fault) ? 'damaged' : 'unreadable', error: fault };
+}
+
+function affectsOtherSnapshots(fault: SnapshotError): boolean {
+  return hasCode(fault, 'storage_unavailable', 'no_identity');
+}
+
+function describeSafetySnapshot({ name, destination }: Candidate): Gap {
+  const error = new SnapshotError('refused', 'is a safety snapshot from before a restore', {
+    subject: destination?.storage.name,
+    path: name,
+    advice: `for the state from before that restore, add --snapshot ${name}`,
+  });
+  return { kind: 'newer state', error };
+}
+
+function printSkipped({ print }: Recovery, gaps: readonly Gap[]): void {
+  for (const { error } of limitGaps(gaps)) print(`skipped ${error.message}`);
+  if (gaps.length > MAX_SKIPPED) print(`skipped ${formatCount(gaps.length - MAX_SKIPPED, 'more snapshot')}`);
+}
+
+/** Returns as many gaps as are worth showing. Uploads without a manifest come last, so that they hide no damage. */
+export function limitGaps(gaps: readonly Gap[]): readonly Gap[] {
+  const isUpload = ({ kind }: Gap) => Number(kind === 'being stored');
+  return gaps.toSorted((a, b) => isUpload(a) - isUpload(b)).slice(0, MAX_SKIPPED);
+}
+
+function adviseOn({ error }: Gap): string {
+  return isDamage(error) ? 'look for an intact copy of the newer snapshot' : error.advice;
+}

@@ -80,7 +80,7 @@ export function describeCopies(
       (snapshot.state === 'verified' || isFromEarlierTool) && !isInFuture(snapshot, context.now);
     const replacedBy = isSafetySnapshot(snapshot) ? (snapshot.manifest?.keep?.also ?? []) : undefined;
     if (!isUsable) {
-      const gaps = [explainUnusable(subject, snapshot, context)];
+      const gaps = [explainUnusable(destination, snapshot, context)];
       return { takenAt: new Date(snapshot.taken_at), candidates: [], gaps, replacedBy };
     }
     const candidate = toCandidate(destination, snapshot);
@@ -96,16 +96,19 @@ export function describeCopies(
 }
 
 function explainUnusable(
-  destinationName: string,
+  { storage, signatures }: Destination,
   snapshot: StoredSnapshot,
   { now, clusterId }: TimelineContext,
 ): Gap {
   const { name, state, why, is_unsigned, stored_at } = snapshot;
   const toGap = (kind: GapKind, code: ErrorCode, fact: string, advice?: string): Gap => ({
     kind,
-    error: new SnapshotError(code, fact, { subject: destinationName, path: name, advice }),
+    error: new SnapshotError(code, fact, { subject: storage.name, path: name, advice }),
   });
-  const chooseIt = `if you trust that snapshot, choose it with --snapshot ${name}`;
+  const advice =
+    lacksManifest(snapshot) && !signatures
+      ? `try that snapshot with --snapshot ${name}`
+      : "check this host's permissions and trusted keys, and who can write to the destination";
 
   if (isFromOtherCluster(snapshot, clusterId))
     return toGap('other cluster', 'suspicious', `is ${state}: ${why}`);
@@ -117,7 +120,7 @@ function explainUnusable(
       'being stored',
       'not_found',
       `might be an unfinished upload: ${why}`,
-      `run this again in a minute. Or, ${chooseIt}`,
+      `run this again in a minute. If that does not help, ${advice}`,
     );
   if (state === 'damaged')
     return toGap(
@@ -125,7 +128,6 @@ function explainUnusable(
       'storage_mismatch',
       `is damaged: ${why}`,
     );
-  const advice = `check this host's permissions and trusted keys. Or, ${chooseIt}`;
   return toGap('untrusted', is_unsigned ? 'unsigned' : 'suspicious', `is ${state}: ${why}`, advice);
 }
 

@@ -110,11 +110,13 @@ async function expectRefusal(fixture: CliFixture, ...names: readonly string[]) {
   for (const expectedName of names) expect(problem.fix).toContain(`--snapshot ${expectedName}`);
 }
 
-/** Checks that this snapshot is skipped for this reason, and that `chosen` is used instead. */
+/** Checks that this snapshot is skipped for this reason, and that `chosen` needs the operator's choice. */
 async function expectSkipped(fixture: CliFixture, hoursAgo: number, reason: string, chosen = LATEST) {
   const { name, stderr } = await chosenFrom(fixture);
   expect(name, stderr).toBe(nameHoursAgo(chosen));
   expect(stderr).toMatch(new RegExp(`^skipped local: ${nameHoursAgo(hoursAgo)}: .*${reason}`, 'm'));
+  const unattended = await fixture.call(['bootstrap']);
+  expect(unattended).toMatchObject({ code: 5, stderr: expect.stringContaining(`--snapshot ${name}`) });
 }
 
 /** Copies a snapshot to a new name, as if the server had written it now and with a higher raft index. */

@@ -280,7 +280,7 @@ itConcurrent(
       { name: 'far', ...aws_storage, s3_endpoint: proxy.address },
     ];
     const sidecar = await startSidecar(node.address, [node.address], { aws_storage: buckets });
-    expect(await sidecar.line(/^restoring|^vault-snapshotd: /)).toMatch(/might have an intact copy: far: /);
+    expect(await sidecar.line(/^restoring|^vault-snapshotd: /)).toMatch(/might be outdated: skipped a destination: far: /);
     isReachable = true;
     await sidecar.line(/^restored/);
     expect(await secretOf(node)).toBe('latest');
@@ -302,7 +302,7 @@ itConcurrent(
     const startBootstrap = await prepareSidecar(nodes[0].address, peers, destinations);
     const sidecar = startBootstrap();
     expect(await sidecar.line(/^restoring|^vault-snapshotd: /)).toContain(
-      `a newer snapshot might be intact: aws: ${latestName}`,
+      `might be outdated: aws: ${latestName}`,
     );
     const [, olderName = ''] = /--snapshot (raft\S+\.snap)/.exec(await sidecar.line(/^fix: /)) ?? [];
 
@@ -315,12 +315,13 @@ itConcurrent(
   },
 );
 
-itConcurrent('does not wait because of an upload that the loss of the cluster has interrupted', async () => {
+itConcurrent('lets you choose an upload that the loss of the cluster has left without a manifest', async () => {
   const node = await startNode('new');
   const destinations = { aws_storage: bucketSettings(s3, 'interrupted') };
-  const sidecar = await startSidecar(node.address, [node.address], destinations);
-  await sidecar.line(/^restored/);
-  expect(await secretOf(node)).toBe('older');
+  const startBootstrap = await prepareSidecar(node.address, [node.address], destinations);
+  expect(await startBootstrap().line(/^restoring|^fix: /)).toContain(`--snapshot ${latestName}`);
+  expect((await chooseSnapshot(startBootstrap, latestName)).code).toBe(0);
+  expect(await secretOf(node)).toBe('latest');
 });
 
 itConcurrent('keeps the unseal keys that you enter after you have chosen a snapshot manually', async () => {

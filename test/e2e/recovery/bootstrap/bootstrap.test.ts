@@ -15,6 +15,7 @@ import {
   mountSecret,
   type RecoveryFixture,
   type RecoveryOutput,
+  runSuggested,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { SEAL_STATUS } from '../../../support/fixtures/vault-client-fixture.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
@@ -149,7 +150,7 @@ itConcurrent(
     const name = await sourceHost.take();
     const local_storage = { path: sourceHost.destination };
     expect(await (await prepareHost(server, { local_storage })).bootstrap()).toMatchObject({
-      problems: [{ code: 'no_identity' }],
+      problems: [{ code: 'refused', fix: expect.stringContaining('identity') }],
     });
     expect(await isInitialized(server)).toBe(false);
 
@@ -459,16 +460,20 @@ itConcurrent('does not mistake the restart of a server with auto-unseal for a re
   expect(json.data).toEqual({ value: 'kept' });
 });
 
-itConcurrent('uses an older snapshot if the latest is damaged, but a drill fails', async () => {
+itConcurrent('only uses an older snapshot by choice if the latest is damaged, and a drill fails', async () => {
   const fixture = await createRecoveryFixture(source);
   const older = await fixture.take();
   const path = join(fixture.destination, await fixture.take());
   const bytes = await readFile(path);
   bytes.writeUInt8(bytes.readUInt8(MB) ^ 1, MB);
   await writeFile(path, bytes);
-  const host = await prepareHost(await startEmptyServer(), { local_storage: { path: fixture.destination } });
+  const server = await startEmptyServer();
+  const host = await prepareHost(server, { local_storage: { path: fixture.destination } });
   const planned = await host.bootstrap('--dry-run');
   expect(planned, planned.stderr).toMatchObject({ code: 0, rows: [{ name: older }] });
+  const refused = await host.bootstrap();
+  expect([refused.code, await isInitialized(server)]).toEqual([5, false]);
+  await expectRestored(server, await runSuggested(host.fixture, refused));
   expect(await fixture.call(['drill', '--json', '--config', fixture.config])).toMatchObject({
     code: 65,
     rows: [],

@@ -11,6 +11,7 @@ import {
   type RecoveryFixture,
   type RecoveryOutput,
   runRestore,
+  runSuggested,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { until } from '../../../support/helpers/wait.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
@@ -290,8 +291,7 @@ describe('a transit key that was created again', () => {
     expect(await recover(fixture, `${mount}/keys/orders`)).toMatchObject({ code: 5, problems });
     const output = await recover(fixture, `${mount}/keys/`);
     expect(output).toMatchObject({ code: 5, problems });
-    const fix = output.problems[0]!.fix.replace(/.*vault-snapshotd recover /, '').split(' ');
-    expect(resultsOf(await recover(fixture, ...fix))).toEqual([[`${mount}/keys/orders-old`, 'recovered']]);
+    expect(resultsOf(await runSuggested(fixture, output))).toEqual([[`${mount}/keys/orders-old`, 'recovered']]);
     expect(await hmacOf('orders-old')).toEqual(originalHmac);
   });
 });

@@ -57,6 +57,9 @@ describe('recover', () => {
   };
   const recover = (fixture: RecoveryFixture, ...args: readonly string[]) =>
     fixture.call(['recover', '--json', '--yes', '--config', fixture.config, ...args]);
+  /** Answers every question with yes. */
+  const recoverInTerminal = (fixture: RecoveryFixture, ...args: readonly string[]) =>
+    fixture.call(['recover', '--json', '--config', fixture.config, ...args], {}, async () => 'y');
   const outcomesOf = ({ rows }: RecoveryOutput) =>
     rows.map(({ path, in_vault, result }) => [path, in_vault, result]);
 
@@ -75,7 +78,7 @@ describe('recover', () => {
     await node.write('sys/policies/acl/team', { policy: 'path "b" { capabilities = ["read"] }' });
 
     const paths = ['gone', 'destroyed', 'overwritten', 'deleted', 'same'].map((name) => `secret/${name}`);
-    const result = await recover(fixture, ...paths, 'old/plain', 'sys/policies/acl/team');
+    const result = await recoverInTerminal(fixture, ...paths, 'old/plain', 'sys/policies/acl/team');
     expect(outcomesOf(result), result.stderr).toEqual([
       ['secret/deleted', 'deleted', 'skipped'],
       ['secret/gone', 'missing', 'recovered'],
@@ -324,7 +327,7 @@ describe('recover', () => {
     await put('expires', { user: 'first' });
     await fixture.take();
     await put('expires', { user: 'second' });
-    expect(outcomesOf(await recover(fixture, 'secret/expires'))).toEqual([
+    expect(outcomesOf(await recoverInTerminal(fixture, 'secret/expires'))).toEqual([
       ['secret/expires', 'changed', 'recovered'],
     ]);
     expect(await readSecret('expires')).toEqual({ user: 'first' });

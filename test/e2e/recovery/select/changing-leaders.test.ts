@@ -50,7 +50,7 @@ it('names the interim leader, instead of recovering an outdated value', async ()
   await cluster.stepDown();
   await writePasswords('new');
   await write('app/brief', { password: 'new' });
-  await thirdHost.take();
+  const interim = await thirdHost.take();
   for (const path of ['app/db', 'app/brief', 'sys/mounts/shop']) await request('DELETE', path);
   await cluster.stepDown();
   await firstHost.take();
@@ -68,9 +68,9 @@ it('names the interim leader, instead of recovering an outdated value', async ()
   expect(await recover(firstHost, ['app/brief', ...confirmFlags])).toMatchObject({
     problems: [{ code: 'not_found', fix: expect.stringContaining('run this on vault-3') }],
   });
-  // On the host that has the needed snapshot, the fix says how to find it there.
+  // On the host that has the needed snapshot, the fix says how to use it.
   expect((await recover(thirdHost, ['shop/', ...confirmFlags])).problems[0]?.fix).toMatch(
-    /search here with --before/,
+    `--snapshot ${interim}`,
   );
 
   for (const [path, secret] of [

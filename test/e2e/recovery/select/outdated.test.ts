@@ -21,7 +21,12 @@ import {
 import { ok, SEAL_STATUS } from '../../../support/fixtures/vault-client-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { createToken } from '../../../support/servers/vault/vault-data.ts';
-import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+import { passThrough } from '../../../support/proxies/proxy.ts';
+import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
+import { bucketSettings, makeBucket } from '../../../support/servers/storage/s3-server.ts';
+import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
+import { newBucket } from '../../../support/storage/buckets.ts';
+import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 
 it('does not use an outdated snapshot without a confirmation if another node has a newer one', async () => {
   const node = await vaultForTest();
@@ -51,15 +56,13 @@ it('does not use an outdated snapshot without a confirmation if another node has
     await recover(thisHost, [], async () => 'n'),
     await runRestore(thisHost, '--confirm', await clusterNameOf(node)),
   ]) {
-    const message = expect.stringMatching(
-      `^the latest snapshot here is \\d+ s old, but .* has ${latest} from `,
-    );
-    const fix = expect.stringContaining(`add --snapshot ${old}`);
+    const message = expect.stringContaining(`${old}: might be outdated: ${latest}: is not here, but vault-0 stored it`);
+    const fix = expect.stringContaining(`--snapshot ${old}`);
     expect(refused, refused.stderr).toMatchObject({ code: 5, problems: [{ message, fix }] });
   }
   expect(await recover(emptyHost, ['--yes'])).toMatchObject({
     code: 1,
-    problems: [{ message: expect.stringMatching(`^no snapshot found here, but .* has ${latest} from `) }],
+    problems: [{ message: expect.stringMatching(`^${latest}: is not here, but vault-0 stored it`) }],
   });
   const planned = await recover(thisHost, ['--dry-run']);
   expect(planned).toMatchObject({ code: 0, rows: [{ result: 'overwrites the current value' }] });
@@ -110,4 +113,30 @@ it('only mentions an outdated snapshot if a command changes nothing', async () =
   for (const hoursAgo of [20, 21]) await fixture.put(hoursAgo);
   const { code, stderr } = await fixture.call(['diff', nameHoursAgo(21)]);
   expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining(MIGHT_BE_OUTDATED) });
+});
+
+it.each(['one download', 'every download'])('never bootstraps from the previous snapshot if %s of the latest fails', async (failing) => {
+  const [source, server, s3] = await Promise.all([vaultForTest(), emptyVaultForTest(), sharedSeaweedfs()]);
+  const bucket = newBucket();
+  await makeBucket(s3, bucket);
+  const aws_storage = bucketSettings(s3, bucket);
+  const sourceHost = await createRecoveryFixture(source, { aws_storage, recovery: {} });
+  await mountSecret(source);
+  let latest = '';
+  for (const value of ['old', 'new']) {
+    await source.write('app/secret', { value });
+    latest = String((await sourceHost.call(['--once', '--json', '--config', sourceHost.config])).rows[0]?.name);
+  }
+  let failures = 0;
+  const proxy = await proxyForTest(s3.endpoint, (exchange) => {
+    const isDownload = exchange.method === 'GET' && exchange.path.split('?')[0]!.endsWith(latest);
+    const fails = isDownload && (failing === 'every download' || failures++ === 0);
+    return fails ? exchange.respond(503) : passThrough(exchange);
+  });
+  server.adopt(source);
+  const host = await createRecoveryFixture(server, { aws_storage: { ...aws_storage, s3_endpoint: proxy.address } });
+
+  const { code, stderr } = await host.call(['bootstrap', '--config', host.config]);
+
+  expect([code, await secretOf(server)], stderr).toEqual(failing === 'one download' ? [0, 'new'] : [5, undefined]);
 });

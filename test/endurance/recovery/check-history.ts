@@ -9,7 +9,7 @@ import { countBack, Model } from './model.ts';
 import { type Prediction, predict, predictChosen } from './predict.ts';
 import { RealCluster, type Served } from './real-cluster.ts';
 
-const EXIT_CODES = { recovered: 0, 'nothing to do': 0, undelete: 5, refused: 5 };
+const EXIT_REFUSED = 5;
 
 /** Plays a history on a server, and throws unless its recovery does what the model predicts. */
 export async function checkHistory(node: VaultNode, history: History): Promise<Prediction> {
@@ -26,14 +26,10 @@ export async function checkHistory(node: VaultNode, history: History): Promise<P
       model.engines = [];
     }
 
-    const args = [
-      ...commandFor(model, await clusterNameOf(node)),
-      ...cluster.commonFlags,
-      ...beforeFlag(model, cluster),
-    ];
+    const args = [...commandFor(model, await clusterNameOf(node)), ...cluster.commonFlags];
     const prediction = predict(model);
-    const output = await checkCommand(model, cluster, args, prediction);
-    if (prediction.outcome === 'refused' || findPrintedCommand(output))
+    const output = await checkCommand(model, cluster, [...args, ...beforeFlag(model, cluster)], prediction);
+    if (prediction.outcome === 'refused' || prediction.outcome === 'earlier loss')
       await checkPrintedCommand(model, cluster, args, output);
     return prediction;
   } finally {
@@ -76,7 +72,7 @@ async function checkCommand(
   model: Model,
   cluster: RealCluster,
   args: readonly string[],
-  { outcome, source, writes = new Map() }: Prediction,
+  { outcome, source, writes = new Map(), canUndelete }: Prediction,
 ): Promise<RecoveryOutput> {
   const isRollback = args[0] !== 'recover';
   if (outcome === 'recovered' && isRollback) model.rollBack(source!);
@@ -87,9 +83,14 @@ async function checkCommand(
   const context = `"${outcome}" was predicted for: ${args.join(' ')}\n${JSON.stringify(output)}\n`;
   expect(await cluster.readServed(), `${context}what Vault serves`).toEqual(servedBy(model));
 
+  if (outcome === 'refused' || canUndelete) {
+    expect(output.problems.map(({ code }) => code), context).toContain('refused');
+    expect(output.code, context).not.toBe(0);
+  }
   if (outcome === 'not found') expect(output.code, context).not.toBe(0);
-  else expect(output.code, context).toBe(EXIT_CODES[outcome]);
-  if (outcome === 'undelete')
+  else if (outcome !== 'nothing to do, with faults')
+    expect(output.code, context).toBe(outcome === 'refused' || canUndelete ? EXIT_REFUSED : 0);
+  if (canUndelete)
     expect(output.problems.map(({ fix }) => fix).join(), context).toContain('kv undelete');
   // An engine is reported in a single row, which has no version.
   if (model.history.kvVersion === 2 && model.history.goal !== 'engine')
@@ -107,13 +108,14 @@ async function checkCommand(
 
 /** Returns the arguments of the command that continues despite a refusal. */
 function findPrintedCommand({ problems }: RecoveryOutput): readonly string[] | undefined {
-  for (const { code, fix } of problems) {
+  for (const { fix } of problems) {
     const [, command] = /run: vault-snapshotd (.+ --snapshot \S+)$/.exec(fix) ?? [];
-    if (code === 'refused' && command) return command.split(' ');
+    if (command) return command.split(' ');
   }
   return undefined;
 }
 
+/** The printed command has the same arguments, except that `--snapshot` replaces any `--before`. */
 async function checkPrintedCommand(
   model: Model,
   cluster: RealCluster,

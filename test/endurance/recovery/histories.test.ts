@@ -9,7 +9,7 @@ import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 import { checkHistory } from './check-history.ts';
 import { type History, histories, SIBLING, type Step, TARGET } from './history.ts';
-import type { Prediction } from './predict.ts';
+import type { Outcome } from './predict.ts';
 
 const DEFAULT_COUNT = process.env.VAULT_SNAPSHOTD_TEST_FULL === '1' ? 1000 : 32;
 const HISTORY_COUNT = Number(process.env.VAULT_SNAPSHOTD_TEST_HISTORIES || DEFAULT_COUNT);
@@ -34,7 +34,7 @@ const damagePrevious: Step = {
 /** The expected results are written out, so that the examples also test the model. */
 interface Example extends Partial<History> {
   readonly steps: readonly Step[];
-  readonly outcome: Prediction['outcome'];
+  readonly outcome: Outcome;
   /** The values that the recovery writes. The first write of a history stores 1, the second 2. */
   readonly values: readonly number[];
 }
@@ -99,8 +99,8 @@ describe('a recovery', () => {
     const tally = new Map<string, number>();
     const playHistories = async (node: VaultNode, index: number) => {
       const property = fc.asyncProperty(fc.limitShrink(histories, MAX_SHRINKS), async (history) => {
-        const { outcome } = await checkHistory(node, history);
-        const label = `${history.goal}: ${outcome}`;
+        const { outcome, canUndelete } = await checkHistory(node, history);
+        const label = `${history.goal}: ${outcome}${canUndelete ? ', shows how to undelete' : ''}`;
         tally.set(label, (tally.get(label) ?? 0) + 1);
       });
       const numRuns = Math.ceil(HISTORY_COUNT / SERVER_COUNT);

@@ -1,7 +1,7 @@
 // The model knows what Vault holds, what each snapshot has seen, and which copies are still intact. Each write
 // stores the next integer, so a higher value was written later. Nothing here comes from src/.
 
-import type { FaultStep, History, Step } from './history.ts';
+import type { FaultStep, FileFault, History, Step } from './history.ts';
 
 export const MOUNTS = ['one/', 'two/', 'three/'] as const;
 
@@ -24,10 +24,8 @@ export interface ModelSnapshot {
   readonly engines: readonly ModelEngine[];
   /** The path that the steps used at the time. */
   readonly mount: string;
-  /** Any higher value was written after this snapshot. */
-  readonly lastValue: number;
-  /** The destinations at which both the file and its manifest are intact. */
-  readonly intactAt: Set<number>;
+  /** The state of each copy, by the number of its destination. */
+  readonly copies: Map<number, FileFault | 'intact'>;
   /** Only a safety snapshot has this: the snapshot that was restored right after it. */
   readonly restored: ModelSnapshot | undefined;
 }
@@ -66,6 +64,14 @@ export class Model {
 
   get engine(): ModelEngine | undefined {
     return this.engines.find(({ mount }) => mount === this.mount);
+  }
+
+  /** The oldest snapshots at a destination need no manifest, because another backup tool could have taken them. */
+  isUsable(snapshot: ModelSnapshot): boolean {
+    const older = this.snapshots.slice(0, snapshot.index);
+    for (const [destination, state] of snapshot.copies)
+      if (state === 'manifest deleted' && !older.some((other) => hasFileAndManifest(other, destination))) return true;
+    return isIntact(snapshot);
   }
 
   async apply(step: Step): Promise<void> {
@@ -156,8 +162,7 @@ export class Model {
       index,
       engines: structuredClone(this.engines),
       mount: this.mount,
-      lastValue: this.#lastValue,
-      intactAt: new Set(this.#actions.destinationsOf(index)),
+      copies: new Map(this.#actions.destinationsOf(index).map((destination) => [destination, 'intact'])),
       restored,
     });
   }
@@ -176,13 +181,18 @@ export class Model {
     if (!snapshot || (step.fault === 'replaced by older' && snapshot.index === 0)) return;
     for (const number of step.destinations) {
       const destination = number % this.history.destinationCount;
-      const wasIntact = snapshot.intactAt.delete(destination);
-      if (wasIntact) await this.#actions.damage(snapshot.index, destination, step);
+      if (snapshot.copies.get(destination) !== 'intact') continue;
+      snapshot.copies.set(destination, step.fault);
+      await this.#actions.damage(snapshot.index, destination, step);
     }
   }
 }
 
-export const isIntact = ({ intactAt }: ModelSnapshot) => intactAt.size > 0;
+const isIntact = ({ copies }: ModelSnapshot) => [...copies.values()].includes('intact');
+
+function hasFileAndManifest({ copies }: ModelSnapshot, destination: number): boolean {
+  return !['deleted', 'deleted with manifest', 'manifest deleted', undefined].includes(copies.get(destination));
+}
 
 export function countBack<Item>(items: readonly Item[], back: number): Item | undefined {
   return items.at(-1 - (back % items.length));

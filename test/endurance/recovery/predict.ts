@@ -1,150 +1,162 @@
-// Says what a recovery must do. It first finds the right data as if no file had a fault. Then it demands a
-// refusal if a fault hides that data, or could hide newer data. Nothing here comes from src/.
+// Says what a recovery must do, by the rules in docs/recover.md. It looks for the data in the usable snapshots.
+// Then it demands a refusal if a fault could hide newer data. Nothing here comes from src/.
 
 import { FOLDER, TARGET } from './history.ts';
-import {
-  countBack,
-  isIntact,
-  type Model,
-  type ModelEngine,
-  type ModelSnapshot,
-  type Version,
-} from './model.ts';
+import { countBack, type Model, type ModelEngine, type ModelSnapshot, type Version } from './model.ts';
+
+export type Outcome =
+  | 'recovered'
+  | 'refused'
+  | 'not found'
+  | 'nothing to do'
+  /** The usable snapshots have nothing to write, and the command may or may not fail because of the others. */
+  | 'nothing to do, with faults'
+  /** A folder looks as if it was already recovered, so the command only shows how to undo an earlier loss. */
+  | 'earlier loss';
 
 export interface Prediction {
-  /** `undelete` means that the command shows how to undelete a secret. It can still write others. */
-  readonly outcome: 'recovered' | 'nothing to do' | 'undelete' | 'refused' | 'not found';
-  /** The snapshot that has the right data. */
+  readonly outcome: Outcome;
+  /** The snapshot that has the data. Without one, the outcome depends on all snapshots. */
   readonly source?: ModelSnapshot;
   /** What `recover` writes, by the name of the secret. */
   readonly writes?: ReadonlyMap<string, Version>;
+  /** Whether the command shows how to undelete a secret. It can still write others. */
+  readonly canUndelete?: boolean;
 }
 
-/** The part of the history that a recovery considers. */
+/** The snapshots that a recovery reads, latest first, and the flag that has limited them. */
 interface View {
-  /** The snapshots, latest first. */
   readonly snapshots: readonly ModelSnapshot[];
-  /** Versions in Vault with a higher value are hidden. */
-  readonly lastValue: number;
-  readonly flag?: '--before' | '--snapshot';
+  readonly flag: '--before' | '--snapshot' | undefined;
 }
 
 /** Predicts the recovery at the end of the history. */
 export function predict(model: Model): Prediction {
-  const view = viewOf(model);
-  const isSoftDeleted = model.engine?.secrets.get(TARGET)?.at(-1)?.state === 'deleted';
-  if (model.history.goal === 'secret' && isSoftDeleted && !view.flag) return { outcome: 'undelete' };
+  const flag = model.history.before && '--before';
+  const prediction = predictFrom(model, { snapshots: usableSnapshots(model).toReversed(), flag });
+  const { outcome, source } = prediction;
+  const newer = visibleSnapshots(model).slice(source ? source.index + 1 : 0);
+  if (model.isCatalogReadable && newer.every((snapshot) => model.isUsable(snapshot))) return prediction;
 
-  const prediction = predictWithoutFaults(model, view);
-  const needed = view.snapshots.filter(({ index }) => index >= (prediction.source?.index ?? 0));
-  const isCertain = model.isCatalogReadable && needed.every(isIntact);
-  if (isCertain && prediction.source) return prediction;
-
-  const hasLastHope = view.snapshots.some(
-    (snapshot) => isIntact(snapshot) && predictChosen(model, snapshot).source,
-  );
-  return { outcome: hasLastHope ? 'refused' : 'not found' };
+  if (outcome === 'recovered') return { outcome: 'refused' };
+  if (outcome === 'nothing to do') return { ...prediction, outcome: 'nothing to do, with faults' };
+  return prediction;
 }
 
 /** Predicts the same recovery with `--snapshot`. */
 export function predictChosen(model: Model, snapshot: ModelSnapshot): Prediction {
-  return predictWithoutFaults(model, { snapshots: [snapshot], lastValue: 0, flag: '--snapshot' });
+  return predictFrom(model, { snapshots: [snapshot], flag: '--snapshot' });
 }
 
-function viewOf({ history: { before }, snapshots }: Model): View {
-  if (!before) return { snapshots: snapshots.toReversed(), lastValue: Number.POSITIVE_INFINITY };
-  const { index, lastValue } = countBack(snapshots, before.back)!;
-  const visible = snapshots.slice(0, before.isIncluded ? index + 1 : index);
-  return { snapshots: visible.toReversed(), lastValue, flag: '--before' };
+function visibleSnapshots({ history: { before }, snapshots }: Model): readonly ModelSnapshot[] {
+  if (!before) return snapshots;
+  const { index } = countBack(snapshots, before.back)!;
+  return snapshots.slice(0, before.isIncluded ? index + 1 : index);
 }
 
-function predictWithoutFaults(model: Model, view: View): Prediction {
+function usableSnapshots(model: Model): readonly ModelSnapshot[] {
+  return visibleSnapshots(model).filter((snapshot) => model.isUsable(snapshot));
+}
+
+function predictFrom(model: Model, view: View): Prediction {
   switch (model.history.goal) {
     case 'secret':
       return predictSecret(model, view);
     case 'folder':
       return predictFolder(model, view, FOLDER);
     case 'engine':
-      return predictFolder(model, view, '');
+      return predictEngine(model, view);
     case 'restore':
     case 'bootstrap':
       return predictRollback(view);
   }
 }
 
-/** A secret gets its last value, and never one that is older than a version that was seen since. */
-function predictSecret(model: Model, view: View): Prediction {
-  const liveVersions = model.engine?.secrets.get(TARGET) ?? [];
-  const live = liveVersions.at(-1);
-  // KV version 1 does not record when a value was written.
-  const datedVersions = model.history.kvVersion === 2 ? liveVersions : [];
-  let lastSeenValue = datedVersions.findLast(({ value }) => value <= view.lastValue)?.value ?? 0;
+/** A secret gets the last value that was seen as its current one, and never an older one. */
+function predictSecret(model: Model, { snapshots, flag }: View): Prediction {
+  const live = liveVersion(model, TARGET);
+  if (live?.state === 'deleted' && !flag) return { outcome: 'nothing to do', canUndelete: true };
 
-  for (const source of view.snapshots) {
-    const versions = engineIn(source, model)?.secrets.get(TARGET) ?? [];
-    const version =
-      view.flag === '--snapshot' ? versions.findLast(({ state }) => state !== 'destroyed') : versions.at(-1);
-    if (!version || version.value < lastSeenValue) continue;
-    lastSeenValue = version.value;
-    if (version.state === 'destroyed') continue;
+  const lastValue = lastSeenValue(model, snapshots, TARGET);
+  const candidates = snapshots.flatMap((source) => {
+    const versions = engineIn(source, model)?.secrets.get(TARGET);
+    const version = versions?.findLast(({ state }) => state !== 'destroyed');
+    return version ? [{ source, version }] : [];
+  });
+  const best = candidates.find(({ version }) => version.value >= lastValue) ?? candidates[0];
+  if (!best) return { outcome: 'not found' };
 
-    if (live?.state === 'readable' && live.value === version.value)
-      return { outcome: 'nothing to do', source };
-    if (live?.state === 'readable' && !view.flag) return { outcome: 'refused', source };
-    return { outcome: 'recovered', source, writes: new Map([[TARGET, version]]) };
-  }
-  return { outcome: 'not found' };
+  const { source, version } = best;
+  if (live?.state === 'readable' && live.value === version.value) return { outcome: 'nothing to do', source };
+  if (version.value < lastValue && flag !== '--snapshot') return { outcome: 'refused' };
+  const isVaultAhead = live && (live.state === 'readable' || live.value > version.value);
+  if (isVaultAhead && !flag) return { outcome: 'refused' };
+  return { outcome: 'recovered', source, writes: new Map([[TARGET, version]]) };
 }
 
-/** A folder gets its missing secrets from the last snapshot in which it was not empty. */
+/** A folder gets its missing secrets from the latest snapshot that has any of them. */
 function predictFolder(model: Model, { snapshots }: View, folder: string): Prediction {
-  const currentIn = (snapshot: ModelSnapshot) =>
-    [...(engineIn(snapshot, model)?.secrets ?? [])].map(([name, versions]) => ({
-      name,
-      ...versions.at(-1)!,
-    }));
-  const readableIn = (snapshot: ModelSnapshot) =>
-    currentIn(snapshot).filter(({ name, state }) => name.startsWith(folder) && state === 'readable');
-
-  const source = snapshots.find((snapshot) => readableIn(snapshot).length > 0);
-  if (!source) {
-    const isEmptyEngine = !model.engine && snapshots.some((snapshot) => engineIn(snapshot, model));
-    // It takes all snapshots, down to the oldest, to know that the engine was always empty.
-    return isEmptyEngine ? { outcome: 'recovered', source: snapshots.at(-1)! } : { outcome: 'not found' };
-  }
-
-  const seenLater = snapshots.filter(({ index }) => index > source.index).flatMap(currentIn);
-  const writes = new Map<string, Version>();
+  /** What the snapshots after the source have in the folder. Vault still knows each of these names. */
+  const survivors: { readonly seen: Version; readonly live: Version }[] = [];
   let canUndelete = false;
-  for (const secret of readableIn(source)) {
-    const live = model.engine?.secrets.get(secret.name)?.at(-1);
-    if (live?.state === 'deleted') canUndelete = true;
-    if (live) continue;
-    if (seenLater.some(({ name, value }) => name === secret.name && value > secret.value))
-      return { outcome: 'refused', source };
-    writes.set(secret.name, secret);
+  for (const source of snapshots) {
+    const secrets = readableIn(source, model).filter(([name]) => name.startsWith(folder));
+    canUndelete ||= secrets.some(([name]) => liveVersion(model, name)?.state === 'deleted');
+    const missing = secrets.filter(([name]) => !liveVersion(model, name));
+    if (missing.length === 0) {
+      survivors.push(...secrets.map(([name, seen]) => ({ seen, live: liveVersion(model, name)! })));
+      continue;
+    }
+
+    // KV version 1 does not show whether the survivors are from an earlier recovery.
+    if (model.history.kvVersion === 1 && survivors.length > 0) return { outcome: 'refused' };
+    if (survivors.some(({ seen, live }) => wasCreatedAgain(seen, live))) return { outcome: 'earlier loss', canUndelete };
+    if (missing.some(([name, { value }]) => value < lastSeenValue(model, snapshots, name))) return { outcome: 'refused' };
+    return { outcome: 'recovered', source, writes: new Map(missing), canUndelete };
   }
-  if (canUndelete) return { outcome: 'undelete', source, writes };
-  return { outcome: writes.size > 0 ? 'recovered' : 'nothing to do', source, writes };
+  return { outcome: survivors.length > 0 ? 'nothing to do' : 'not found', canUndelete };
+}
+
+function wasCreatedAgain(seen: Version, live: Version): boolean {
+  return live.state === 'readable' && live.value > seen.value && live.number <= seen.number;
+}
+
+/** A disabled engine is like a folder that has lost everything, but it also comes back if it was always empty. */
+function predictEngine(model: Model, view: View): Prediction {
+  const prediction = predictFolder(model, view, '');
+  const hasExisted = view.snapshots.some((snapshot) => engineIn(snapshot, model));
+  return prediction.outcome === 'not found' && hasExisted ? { outcome: 'recovered' } : prediction;
 }
 
 /** A safety snapshot has a state that the operator has rejected, so it is only restored by its name. */
 function predictRollback({ snapshots, flag }: View): Prediction {
   const source = snapshots.find(({ restored }) => !restored || flag === '--snapshot');
   if (!source) return { outcome: 'not found' };
-  const wasAnotherChosen = snapshots.some(
-    ({ index, restored }) => index > source.index && restored !== source,
-  );
+  const wasAnotherChosen = snapshots.some(({ index, restored }) => index > source.index && restored !== source);
   return { outcome: wasAnotherChosen ? 'refused' : 'recovered', source };
 }
 
-/** Returns the engine in a snapshot that was last seen at the path of the recovery. */
+function liveVersion({ engine }: Model, name: string): Version | undefined {
+  return engine?.secrets.get(name)?.at(-1);
+}
+
+/** Returns the current value in the latest snapshot that knows the secret, even if it is destroyed there. */
+function lastSeenValue(model: Model, snapshots: readonly ModelSnapshot[], name: string): number {
+  const [latest] = snapshots.flatMap((snapshot) => engineIn(snapshot, model)?.secrets.get(name)?.at(-1) ?? []);
+  return latest?.value ?? 0;
+}
+
+function readableIn(snapshot: ModelSnapshot, model: Model): readonly (readonly [string, Version])[] {
+  return [...(engineIn(snapshot, model)?.secrets ?? [])]
+    .map(([name, versions]) => [name, versions.at(-1)!] as const)
+    .filter(([, { state }]) => state === 'readable');
+}
+
+/** Returns the engine in a snapshot whose latest known path is that of the recovery. The last one there wins. */
 function engineIn(snapshot: ModelSnapshot, model: Model): ModelEngine | undefined {
-  const sightings = [...model.snapshots, model].flatMap(({ engines }) => engines);
-  const lastSightings = sightings.filter(
-    (engine) => engine === sightings.findLast(({ id }) => id === engine.id),
-  );
-  return lastSightings
+  const sightings = [...usableSnapshots(model), model].flatMap(({ engines }) => engines);
+  return sightings
+    .filter((engine) => engine === sightings.findLast(({ id }) => id === engine.id))
     .filter(({ mount }) => mount === model.mount)
     .flatMap(({ id }) => snapshot.engines.filter((engine) => engine.id === id))
     .at(-1);

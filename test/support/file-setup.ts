@@ -1,7 +1,11 @@
 // Vitest runs this file before each test file, in the worker.
 
-import { afterAll } from 'vitest';
+import { flushCompileCache } from 'node:module';
+import { afterAll, beforeAll } from 'vitest';
 import { countStarts } from './start-counter.ts';
+
+// Node would only write its cache when the worker exits, which is too late for the other processes.
+beforeAll(() => flushCompileCache());
 
 const stopCounting = countStarts();
 // biome-ignore lint/correctness/noEmptyPattern: vitest requires that the first parameter is destructured.

@@ -9,6 +9,8 @@ import { offerSharedServers } from './servers/shared-servers.ts';
 export async function setup(): Promise<() => Promise<void>> {
   hideCloudCredentials();
   process.env.TMPDIR = await createTemporaryDirectory();
+  // Without this, each child process that imports from src/ would strip the types of all those files again.
+  process.env.NODE_COMPILE_CACHE = `${process.env.TMPDIR}/compile-cache`;
   // The modules are loaded on demand, so that a run without storage servers does not load the cloud SDKs.
   const sharedServers = await offerSharedServers({
     seaweedfs: async () => (await import('./servers/storage/seaweedfs.ts')).startSeaweedfs(),

@@ -13,7 +13,7 @@ import { followFix, type Operator } from './follow-fix.ts';
 export interface FixCase {
   /** The title of the test. It completes the sentence "the fix ends the alert …". */
   readonly name: string;
-  /** Whether `npm test` runs this case. The other cases need root or more time, or are variants. */
+  /** Whether `.ci/run` runs this case. The other cases need root or more time, or are variants. */
   readonly isQuick?: true;
   /** Starts a daemon or a watcher, causes the problem, and returns what to expect and what to do about it. */
   cause(fixture: Fixture): Promise<Incident>;

@@ -1,7 +1,6 @@
 // Tests `npm run test:bucket`: one whole run against SeaweedFS, its arguments, and its cleanup.
 
 import { expect, it } from 'vitest';
-import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
 import {
   createUsedBucket,
   expectPassed,
@@ -9,9 +8,10 @@ import {
   prefixOf,
   runBucketCommand,
   startRecorder,
-} from './harness.ts';
-import { removeAll } from './remove-all.ts';
-import { parseTarget } from './target.ts';
+} from '../../integration/storage/real-bucket/harness.ts';
+import { removeAll } from '../../integration/storage/real-bucket/remove-all.ts';
+import { parseTarget } from '../../integration/storage/real-bucket/target.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 
 const AWS_ENV = { AWS_ACCESS_KEY_ID: 'id', AWS_SECRET_ACCESS_KEY: 'secret', AWS_REGION: 'us-east-1' };
 const NOT_SET = 'not set, see CONTRIBUTING.md#test-a-real-bucket';

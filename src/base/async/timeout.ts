@@ -7,7 +7,7 @@
 //
 // Both abort a signal, which the work has to pass on to whatever it waits for. `withTimeout` then waits until
 // the work has ended, so wrap work that might ignore its signal in `unlessAborted`. Both keep the process
-// alive while their timer runs. `bestEffort` and `abandonAfter` are thin wrappers of `withTimeout`.
+// alive while their timer runs. `bestEffort`, `abandonAfter` and `withGracePeriod` build on `withTimeout`.
 //
 // The other files in `async/` retry operations (`retry.ts`), limit concurrency (`parallel.ts`), read and hash
 // streams (`chunks.ts`, `double-buffer.ts`), and share values across reloads (`shared-cache.ts`).
@@ -75,6 +75,23 @@ export async function abandonAfter<Result>(
   }
   const makeError = () => abortReason(signal);
   return await withTimeout(NEVER_ABORTED, graceMs, makeError, (grace) => unlessAborted(work, grace));
+}
+
+/**
+ * Runs `work` with a signal that aborts `graceMs` later than `signal`. Like `withTimeout`, it always waits
+ * until the work has ended.
+ */
+export async function withGracePeriod<Result>(
+  signal: AbortSignal,
+  graceMs: number,
+  work: (signal: AbortSignal) => Promise<Result>,
+): Promise<Result> {
+  const controller = new AbortController();
+  const working = work(controller.signal);
+  await abandonAfter(Promise.allSettled([working]), signal, graceMs).catch(() =>
+    controller.abort(signal.reason),
+  );
+  return await working;
 }
 
 /** Limits the time of each step in a sequence. The time between two steps does not count. */

@@ -4,7 +4,7 @@
 
 import { dirname, join } from 'node:path/posix';
 import { inParallel, Semaphore } from '../../base/async/parallel.ts';
-import { NEVER_ABORTED, timedOut, withTimeout } from '../../base/async/timeout.ts';
+import { timedOut, withGracePeriod, withTimeout } from '../../base/async/timeout.ts';
 import { SnapshotError, throwIfAborted } from '../../errors.ts';
 import { isAbandoned, isLeftover, leftoverName, type Processes } from '../../snapshot/leftover.ts';
 import type { Driver, FileStats, PutOptions } from '../contract.ts';
@@ -31,7 +31,8 @@ export interface FileAccess {
   readonly errors?: ErrorRules;
   /**
    * Creates a file that only its owner can read. Resolves when the data is synced to disk. FTPS cannot sync,
-   * so there this resolves when the server has received the data.
+   * so there this resolves when the server has received the data. If the source throws, this closes
+   * the file before it rejects.
    */
   write(path: string, source: AsyncIterable<Buffer>, signal: AbortSignal): Promise<unknown>;
   /**
@@ -44,10 +45,7 @@ export interface FileAccess {
   /** Yields the files and subdirectories of a directory, including hidden ones. */
   list(path: string, signal: AbortSignal): AsyncIterable<FileEntry>;
   read(path: string, size: number, signal: AbortSignal): AsyncIterable<Uint8Array>;
-  /**
-   * Deletes a file. This must also work right after an interrupted upload, when some servers still have the
-   * file open.
-   */
+  /** Deletes a file. If it is still open, some servers refuse, and rclone reports success but keeps it. */
   remove(path: string, signal: AbortSignal): Promise<unknown>;
   /** Creates a directory and its missing parents. Succeeds if the directory exists. */
   makeDirectory(path: string, signal: AbortSignal): Promise<unknown>;
@@ -56,7 +54,10 @@ export interface FileAccess {
   close?(): void;
 }
 
+/** How long a stopped or failed upload can take to get rid of its partial file. */
 const CLEANUP_TIMEOUT_MS = 10_000;
+/** How much of that time a stopped upload waits for the server to close the file, before it disconnects. */
+const CLOSE_TIMEOUT_MS = 5_000;
 const BATCH_SIZE = 32;
 
 export function createDirectoryDriver(root: string, files: FileAccess, processes: Processes): Driver {
@@ -105,7 +106,9 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
     sent: PutOptions['sent'],
     signal: AbortSignal,
   ) {
-    await files.write(path, source, signal);
+    // After an abort, the source throws, which ends the write in an orderly way. If we disconnected right away,
+    // the server might still be creating or writing the file when we ask it to remove the file.
+    await withGracePeriod(signal, CLOSE_TIMEOUT_MS, (writeSignal) => files.write(path, source, writeSignal));
     const writtenBytes = (await files.stat(path, signal))?.size ?? 0;
     if (writtenBytes !== sent.size)
       throw new SnapshotError('storage_mismatch', `incomplete: ${writtenBytes} of ${sent.size} bytes`);
@@ -130,11 +133,11 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
     }
   }
 
-  /** Removes the partial file of a failed upload, even during a shutdown. Never rejects. */
-  async function tryToRemove(partialPath: string): Promise<void> {
+  /** Removes the partial file of a failed upload. Never rejects. */
+  async function tryToRemove(partialPath: string, cleanupSignal: AbortSignal): Promise<void> {
     const timeoutError = () => timedOut('cannot remove the partial file');
     const remove = (signal: AbortSignal) => files.remove(partialPath, signal);
-    await withTimeout(NEVER_ABORTED, CLEANUP_TIMEOUT_MS, timeoutError, remove).catch(() => undefined);
+    await withTimeout(cleanupSignal, CLEANUP_TIMEOUT_MS, timeoutError, remove).catch(() => undefined);
   }
 
   return {
@@ -146,18 +149,20 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
       const targetPath = pathOf(key);
       const partialPath = join(dirname(targetPath), leftoverName('partial', processes.owner));
       await changeLock.run(signal, () => files.makeDirectory(dirname(targetPath), signal));
-      try {
-        // If the same bytes are in a file on this disk, a hard link saves the copy.
-        const isHardLink = files.isLocal && (await file?.link(partialPath));
-        if (isHardLink) await file?.complete(signal);
-        else await writeAndCheckSize(partialPath, source, sent, signal);
+      return await withGracePeriod(signal, CLEANUP_TIMEOUT_MS, async (cleanupSignal) => {
+        try {
+          // If the same bytes are in a file on this disk, a hard link saves the copy.
+          const isHardLink = files.isLocal && (await file?.link(partialPath));
+          if (isHardLink) await file?.complete(signal);
+          else await writeAndCheckSize(partialPath, source, sent, signal);
 
-        await changeLock.run(signal, () => publish(partialPath, targetPath, options, signal));
-        return isHardLink ? 'same' : undefined;
-      } catch (error) {
-        await tryToRemove(partialPath);
-        throw error;
-      }
+          await changeLock.run(signal, () => publish(partialPath, targetPath, options, signal));
+          return isHardLink ? 'same' : undefined;
+        } catch (error) {
+          await tryToRemove(partialPath, cleanupSignal);
+          throw error;
+        }
+      });
     },
 
     async *list(prefix, signal) {

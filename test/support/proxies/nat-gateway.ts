@@ -17,6 +17,8 @@ export class NatGateway {
   readonly host = '127.0.0.2';
   /** The fault for each port. A change only affects new connections. */
   readonly faults = new Map<number, ConnectionFault>();
+  /** Whether one side stays connected after the other has disconnected, like a server that is slow to notice. */
+  hidesDisconnects = false;
   readonly #sockets = new Set<Socket>();
 
   async forward(port: number): Promise<void> {
@@ -32,15 +34,20 @@ export class NatGateway {
     for (const socket of this.#sockets) socket.destroy();
   }
 
+  /** Stops forwarding the data of the current connections. */
+  stallAll(): void {
+    for (const socket of this.#sockets) socket.pause();
+  }
+
   #pass(client: Socket, port: number): void {
     const upstream = connect({ port, host: '127.0.0.1', allowHalfOpen: true });
     const fault = this.faults.get(port);
     let bytes = 0;
     const relay = (from: Socket, to: Socket) => {
       this.#sockets.add(from);
-      from.on('error', () => to.destroy());
+      from.on('error', () => this.hidesDisconnects || to.destroy());
       from.on('close', () => this.#sockets.delete(from));
-      from.on('end', () => to.end());
+      from.on('end', () => this.hidesDisconnects || to.end());
       from.on('data', (chunk: Buffer) => {
         bytes += chunk.length;
         if (!fault || bytes <= fault.afterBytes) to.write(chunk);

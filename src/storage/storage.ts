@@ -1,9 +1,10 @@
 // This folder stores, lists, reads and deletes objects at a destination: a bucket, a directory, a file server
 // or a restic repository. A *driver* speaks the protocol of one kind of destination. `Storage` wraps a
-// driver, and adds what all drivers need: timeouts, uniform errors and checks of the responses.
+// driver, and adds what all drivers need: timeouts, retries, uniform errors and checks of the responses.
 //
 // - `contract.ts` is the interface that the drivers in `drivers/` implement.
 // - `store.ts` uploads an object, compares it with the sent data, and retries.
+// - `retrier.ts` retries downloads, listings and deletions after a transient failure.
 // - `errors.ts` translates errors, with the rules of the driver.
 // - `parts.ts` splits an upload into parts for the drivers of buckets.
 // - `protection.ts` describes the locks, encryption keys and storage classes of a bucket.
@@ -34,6 +35,7 @@ import type {
 import { batchesOf } from './drivers/directory-driver.ts';
 import { invalidResponseError, toStorageError } from './errors.ts';
 import type { BucketProtection } from './protection.ts';
+import { DownloadProgress, ListingProgress, Retrier } from './retrier.ts';
 
 /** How long a stopped or failed upload can clean up, so that a dead server cannot block the run. */
 const CLEANUP_TIMEOUT_MS = 15_000;
@@ -54,6 +56,7 @@ export class Storage {
   skewMs: number | undefined;
   readonly #deps: DriverDeps;
   readonly #openDriver: () => Promise<Driver>;
+  readonly #retrier: Retrier;
   #driver: Driver | undefined;
   /**
    * Maps each unfinished call of the driver to its start time. This reveals calls that hang forever, as they
@@ -69,6 +72,7 @@ export class Storage {
     this.name = name;
     this.definition = definition;
     this.#deps = deps;
+    this.#retrier = new Retrier(deps.idleMs);
     this.#openDriver = lazily(async () => {
       this.#driver = await open();
       return this.#driver;
@@ -143,7 +147,8 @@ export class Storage {
     let count = 0;
     try {
       const start = (driver: Driver, callSignal: AbortSignal) => batchesOf(driver.list(prefix, callSignal));
-      for await (const listed of this.#stream(prefix, signal, start))
+      const attempt = () => this.#stream(prefix, signal, start);
+      for await (const listed of this.#retrier.stream(attempt, new ListingProgress(), signal))
         for (const { name, size, modifiedAt, replacedAt, deletedAt } of listed) {
           throwIfAborted(signal);
           if (++count > MAX_OBJECTS) throw tooManyObjectsError().about(this.name, prefix);
@@ -158,11 +163,12 @@ export class Storage {
 
   /** Yields the bytes of an object. Each chunk is only valid until the next one is requested. */
   read(key: ObjectKey, signal: AbortSignal): AsyncIterable<Uint8Array> {
-    return this.#stream(key, signal, (driver, callSignal) => driver.read(key, callSignal));
+    const attempt = () => this.#stream(key, signal, (driver, callSignal) => driver.read(key, callSignal));
+    return this.#retrier.stream(attempt, new DownloadProgress(this.name, key), signal);
   }
 
   async stat(key: ObjectKey, signal: AbortSignal): Promise<StoredObject | undefined> {
-    const pending = this.#call(key, signal, (driver, callSignal) => driver.stat(key, callSignal));
+    const pending = this.#callWithRetries(key, signal, (driver, callSignal) => driver.stat(key, callSignal));
     const stats = await ignoreCodes(pending, 'not_found');
     return stats && requireValidStats({ key, ...stats });
   }
@@ -174,7 +180,7 @@ export class Storage {
   async lockedUntil(key: ObjectKey, signal: AbortSignal): Promise<Date | undefined> {
     const askDriver = async (driver: Driver, callSignal: AbortSignal) =>
       driver.lockedUntil?.(key, callSignal);
-    return await ignoreCodes(this.#call(key, signal, askDriver), 'not_found', 'storage_denied');
+    return await ignoreCodes(this.#callWithRetries(key, signal, askDriver), 'not_found', 'storage_denied');
   }
 
   /**
@@ -194,7 +200,9 @@ export class Storage {
    * stays, but is hidden behind a delete marker.
    */
   async hide(key: ObjectKey, signal: AbortSignal): Promise<void> {
-    const deleting = this.#call(key, signal, (driver, callSignal) => driver.delete(key, callSignal));
+    const deleting = this.#callWithRetries(key, signal, (driver, callSignal) =>
+      driver.delete(key, callSignal),
+    );
     await ignoreCodes(deleting, 'not_found');
   }
 
@@ -276,6 +284,14 @@ export class Storage {
         unlessAborted(this.#trackPending(work(driver, callSignal)), callSignal),
       );
     });
+  }
+
+  #callWithRetries<Result>(
+    key: string,
+    signal: AbortSignal,
+    work: (driver: Driver, signal: AbortSignal) => Promise<Result>,
+  ): Promise<Result> {
+    return this.#retrier.call(() => this.#call(key, signal, work), signal);
   }
 
   /**

@@ -9,6 +9,7 @@ import { SnapshotError, throwIfAborted } from '../../errors.ts';
 import { isAbandoned, isLeftover, leftoverName, type Processes } from '../../snapshot/leftover.ts';
 import type { Driver, FileStats, PutOptions } from '../contract.ts';
 import { type ErrorRules, existsError, toStorageError } from '../errors.ts';
+import { requireComplete } from './require-complete.ts';
 
 interface FileEntry {
   readonly name: string;
@@ -168,7 +169,12 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
     async *read(key, signal) {
       const stats = await statIfExists(pathOf(key), signal);
       if (!stats) throw new SnapshotError('not_found', 'no such file');
-      yield* files.read(pathOf(key), stats.size, signal);
+      yield* requireComplete(files.read(pathOf(key), stats.size, signal), async (receivedBytes) => {
+        if (receivedBytes >= stats.size) return stats.size;
+        // The download is also complete if a file of the received size has just replaced a larger one.
+        const current = await statIfExists(pathOf(key), signal);
+        return current?.size === receivedBytes ? receivedBytes : stats.size;
+      });
     },
 
     stat: (key, signal) => statIfExists(pathOf(key), signal),

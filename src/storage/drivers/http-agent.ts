@@ -41,6 +41,9 @@ export async function createSdkAgent(
       request.destroy(new SnapshotError('storage_unavailable', `${url.host} does not respond`));
     });
     request.once('response', ({ headers: { date = '' } }) => onTime?.(new Date(date)));
+    // node-fetch, which Google's SDK uses, turns off the timeout when the response begins. Set it again after
+    // that, or a stalled download would hang forever.
+    request.once('response', () => queueMicrotask(() => request.setTimeout(idleMs)));
     addRequest(request, ...options);
   };
   return agent;

@@ -7,6 +7,8 @@ export interface ConnectionFault {
   readonly afterBytes: number;
   /** With `end`, the client sees an ordinary end of the connection, while the server can send the rest. */
   readonly action: 'reset' | 'stall' | 'end';
+  /** Whether the fault is removed from all ports as soon as it has happened. */
+  readonly isOnce?: boolean;
 }
 
 /**
@@ -43,6 +45,7 @@ export class NatGateway {
       from.on('end', () => to.end());
       from.on('data', (chunk: Buffer) => {
         bytes += chunk.length;
+        if (fault?.isOnce && bytes > fault.afterBytes) this.faults.clear();
         if (!fault || bytes <= fault.afterBytes) to.write(chunk);
         else if (fault.action === 'stall') from.pause();
         else if (fault.action === 'end') to.end();

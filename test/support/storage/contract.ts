@@ -334,6 +334,25 @@ export function describeGuarantees(name: string, make: () => Promise<Store>, lim
       second.faulty.close();
     });
 
+    it('continues a download after an I/O error', async () => {
+      const content = randomBytes(MIB);
+      await put(storage, content);
+      let downloads = 0;
+      const faulty = opened.open((driver) => ({
+        ...driver,
+        async *read(key, signal) {
+          downloads++;
+          for await (const chunk of driver.read(key, signal)) {
+            yield chunk;
+            if (downloads === 1) throw Object.assign(new Error('i/o error'), { code: 'EIO' });
+          }
+        },
+      }));
+      onTestFinished(() => faulty.close());
+      expect(sha256Hex(await contentOf(faulty))).toBe(sha256Hex(content));
+      expect(downloads).toBe(2);
+    });
+
     it('lists every object once across pages', async () => {
       const keys = Array.from({ length: 7 }, (_, index) => objectKey(`snapshots/page-${index}.snap`));
       for (const key of keys) await put(storage, 'x', { key });

@@ -2,7 +2,10 @@ import { fieldOf } from '../../../base/fields.ts';
 import { type ErrorRules, headerOf } from '../../errors.ts';
 
 export const AZURE_ERRORS: ErrorRules = {
-  read: (error) => ({ name: headerOf(fieldOf(error, 'response'), 'x-ms-error-code') }),
+  read: (error) => ({
+    name: headerOf(fieldOf(error, 'response'), 'x-ms-error-code'),
+    isPersistent: wasRetriedBySdk(error),
+  }),
   meanings: [
     {
       name: /^BlobArchived$/,
@@ -64,3 +67,11 @@ export const AZURE_ERRORS: ErrorRules = {
     },
   ],
 };
+
+/** The SDK does not retry other statuses, such as 429 or 502, or a response that breaks off. */
+function wasRetriedBySdk(error: unknown): boolean {
+  if (fieldOf(error, 'name') !== 'RestError') return false;
+  const status = fieldOf(error, 'statusCode');
+  const isConnectionLost = /^(ECONNRESET|EPIPE|REQUEST_SEND_ERROR)$/.test(String(fieldOf(error, 'code')));
+  return status === 500 || status === 503 || isConnectionLost;
+}

@@ -85,26 +85,14 @@ function createFtpsAccess(connections: ConnectionPool<FtpsSession>, origin: stri
       }
     },
 
-    async *read(path, size, signal) {
-      let receivedBytes = 0;
+    async *read(path, _size, signal) {
       try {
-        for await (const chunk of connections.stream(signal, (session) => session.download(path))) {
-          receivedBytes += chunk.length;
-          yield chunk;
-        }
+        yield* connections.stream(signal, (session) => session.download(path));
       } catch (error) {
         if (isMissingOrDenied(error) && !(await files.stat(path, signal)))
           throw new SnapshotError('not_found', 'no such file');
         throw error;
       }
-      // A cut connection can look like the end of the file, and the snapshot would then seem damaged. So
-      // report a short download as a temporary error. It is no error if the file now has the received size,
-      // because it was then replaced by a smaller file.
-      if (receivedBytes < size && receivedBytes !== (await files.stat(path, signal))?.size)
-        throw new SnapshotError(
-          'storage_unavailable',
-          `the download ended after ${receivedBytes} of ${size} bytes`,
-        );
     },
 
     remove: (path, signal) => connections.use(signal, (session) => removeFile(session, path)),

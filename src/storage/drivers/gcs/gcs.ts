@@ -12,7 +12,8 @@ import { readBody } from '../../../base/async/double-buffer.ts';
 import { parse } from '../../../base/schema.ts';
 import { SnapshotError } from '../../../errors.ts';
 import type { Driver, DriverDefinition, DriverDeps, ObjectHistory } from '../../contract.ts';
-import { invalidResponseError } from '../../errors.ts';
+import { headerOf, invalidResponseError } from '../../errors.ts';
+import { requireComplete } from '../require-complete.ts';
 import { GcsBucket, OBJECT_FIELDS } from './bucket.ts';
 import { GCS_ERRORS } from './errors.ts';
 import { createGcsProtection } from './protection.ts';
@@ -49,6 +50,13 @@ async function openGcs(settings: GcsSettings, deps: DriverDeps): Promise<Driver>
       if (name === key)
         return bucket.sdkClient(signal).file(key, generation === undefined ? {} : { generation });
     throw new SnapshotError('not_found', 'no version found');
+  };
+
+  const stat = async (key: string, signal: AbortSignal) => {
+    const query = { fields: OBJECT_FIELDS, ...bucket.payerParams };
+    const [file] = await (await findFile(key, signal)).getMetadata(query);
+    const object = parse(GcsObjectSchema, file, invalidResponseError);
+    return { ...toFileStats(object), checksum: object.md5Hash, tag: object.generation };
   };
 
   return {
@@ -88,18 +96,19 @@ async function openGcs(settings: GcsSettings, deps: DriverDeps): Promise<Driver>
     async *read(key, signal) {
       const readOptions = { validation: false, decompress: false, ...bucket.payerParams };
       try {
-        yield* readBody((await findFile(key, signal)).createReadStream(readOptions));
+        const body = (await findFile(key, signal)).createReadStream(readOptions);
+        let length: string | undefined;
+        body.once('response', (response: unknown) => {
+          length = headerOf(response, 'content-length');
+        });
+        // A proxy can remove the length from a response.
+        yield* requireComplete(readBody(body), async () => Number(length ?? (await stat(key, signal)).size));
       } catch (error) {
         throw parseDownloadError(error);
       }
     },
 
-    async stat(key, signal) {
-      const query = { fields: OBJECT_FIELDS, ...bucket.payerParams };
-      const [file] = await (await findFile(key, signal)).getMetadata(query);
-      const object = parse(GcsObjectSchema, file, invalidResponseError);
-      return { ...toFileStats(object), checksum: object.md5Hash, tag: object.generation };
-    },
+    stat,
 
     /** This avoids `file.delete()`, because SDK version 9.0.0 sends its own options as query parameters. */
     delete: (key, signal) => bucket.send({ method: 'DELETE', key, params: {} }, signal),

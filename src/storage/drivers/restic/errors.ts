@@ -1,7 +1,16 @@
+import { fieldOf } from '../../../base/fields.ts';
 import type { ErrorRules } from '../../errors.ts';
+
+/** The driver has already run the command twice if it fails with a locked repository. */
+const RETRIED_NAME = 'restic 11';
+/** Matches the output for an unreachable server, and for a request that rustic has already retried. */
+const PERSISTENT_OUTPUT = /connection refused|no such host|no route to host|unreachable|\(persistent\)/i;
 
 /** `program.ts` derives these names from the output of restic, and `rustic.ts` from that of rustic. */
 export const RESTIC_ERRORS: ErrorRules = {
+  read: (error) => ({
+    isPersistent: fieldOf(error, 'code') === RETRIED_NAME || PERSISTENT_OUTPUT.test(String(error)),
+  }),
   meanings: [
     {
       name: /^InvalidObjectState$/,

@@ -12,9 +12,10 @@ export const S3_ERRORS: ErrorRules = {
   read(error) {
     const status = s3StatusOf(error);
     const response = fieldOf(error, '$response');
-    if (fieldOf(error, 'message') !== EMPTY_BODY) return { status, response };
+    const isPersistent = Number(fieldOf(fieldOf(error, '$metadata'), 'attempts')) > 1;
+    if (fieldOf(error, 'message') !== EMPTY_BODY) return { status, response, isPersistent };
     const fact = status === 401 || status === 403 ? 'access denied' : 'request failed';
-    return { status, response, text: `${fact} (status ${status})`, isSelfExplanatory: true };
+    return { status, response, isPersistent, text: `${fact} (status ${status})`, isSelfExplanatory: true };
   },
   meanings: [
     {

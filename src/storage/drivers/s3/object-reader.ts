@@ -3,8 +3,10 @@
 
 import type { Readable } from 'node:stream';
 import type { HeadObjectOutput } from '@aws-sdk/client-s3';
+import { readBody } from '../../../base/async/double-buffer.ts';
 import { hasCode, SnapshotError } from '../../../errors.ts';
 import type { DriverDeps } from '../../contract.ts';
+import { requireComplete } from '../require-complete.ts';
 import type { BucketClient, ObjectAddress } from './bucket-client.ts';
 import type { BucketLister } from './bucket-lister.ts';
 import { hasName, mightRejectHeader, s3StatusOf } from './errors.ts';
@@ -32,9 +34,14 @@ export class ObjectReader {
     this.#options = options;
   }
 
-  async read(key: string, signal: AbortSignal): Promise<Readable> {
+  async *read(key: string, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const object = await this.#addressOf(key, signal);
-    return await this.#get(object, signal).catch((error: unknown) => this.#explainDenied(error, key, signal));
+    const { body, size } = await this.#get(object, signal).catch((error: unknown) =>
+      this.#explainDenied(error, key, signal),
+    );
+    // A proxy can remove the length from a response.
+    const findSize = async () => size ?? (await this.readHead(key, signal)).ContentLength ?? 0;
+    yield* requireComplete(readBody(body), findSize);
   }
 
   async readHead(key: string, signal: AbortSignal): Promise<HeadObjectOutput> {
@@ -103,7 +110,7 @@ export class ObjectReader {
    */
   async #diagnoseWithGet(object: ObjectAddress, signal: AbortSignal): Promise<void> {
     try {
-      const body = await this.#get({ ...object, Range: 'bytes=0-0' }, signal);
+      const { body } = await this.#get({ ...object, Range: 'bytes=0-0' }, signal);
       body.destroy();
     } catch (error) {
       // An empty object (416) and one in an archive tier have no byte to read, but a HEAD request works for
@@ -115,13 +122,13 @@ export class ObjectReader {
   async #get(
     object: ObjectAddress & { readonly Range?: string },
     abortSignal: AbortSignal,
-  ): Promise<Readable> {
+  ): Promise<{ readonly body: Readable; readonly size: number | undefined }> {
     const { sdk, address } = this.#bucket;
     const input = { ...address, ...object, ...(await this.#bucket.customerKey()) };
-    const { Body } = await this.#bucket.send((client) =>
+    const { Body, ContentLength } = await this.#bucket.send((client) =>
       client.send(new sdk.GetObjectCommand(input), { abortSignal }),
     );
-    return Body as Readable;
+    return { body: Body as Readable, size: ContentLength };
   }
 
   async #head(object: ObjectAddress, wantsChecksum: boolean, abortSignal: AbortSignal) {

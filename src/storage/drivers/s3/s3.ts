@@ -12,7 +12,6 @@
 //   lock after the upload if the service has ignored it.
 // - `errors.ts` classifies errors, and recognizes those that lead to an adaptation.
 
-import { readBody } from '../../../base/async/double-buffer.ts';
 import { isObjectKey } from '../../../base/object-key.ts';
 import { ABANDONED_AFTER_MS } from '../../../snapshot/leftover.ts';
 import { isDaemonKey } from '../../../snapshot/name.ts';
@@ -132,9 +131,7 @@ async function openS3(settings: S3Settings, deps: DriverDeps): Promise<Driver> {
         };
     },
 
-    async *read(key, signal) {
-      yield* readBody(await reader.read(key, signal));
-    },
+    read: (key, signal) => reader.read(key, signal),
 
     async stat(key, abortSignal) {
       const head = await readHead(key, abortSignal);

@@ -392,7 +392,9 @@ describe('options', () => {
           create: '<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>',
           list: '<ListBucketResult><Name>bucket</Name></ListBucketResult>',
         }[operation as string];
-        await exchange.respond(operation === 'head' ? 404 : 200, { etag: '"1"' }, xml ?? '<Result></Result>');
+        const body = xml ?? '<Result></Result>';
+        const headers = { etag: '"1"', 'content-length': String(body.length) };
+        await exchange.respond(operation === 'head' ? 404 : 200, headers, body);
       };
     proxy.rules = [firstOf('part', 1, { status: 403, code: 'AccessDenied' }), acceptsAnyOwner];
     const ignore = () => undefined;

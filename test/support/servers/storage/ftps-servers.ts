@@ -28,6 +28,8 @@ export interface PyftpdlibOptions {
   readonly permissions?: string;
   /** Makes the server use a certificate from another CA for data connections. */
   readonly hasImpostor?: boolean;
+  /** The ports for data connections. The default is any free port. */
+  readonly passivePorts?: readonly number[];
 }
 
 /**
@@ -50,6 +52,7 @@ export async function startPyftpdlib(options: PyftpdlibOptions = {}): Promise<Ft
     password: PASSWORD,
     permissions,
     unknownCommands,
+    passivePorts: options.passivePorts,
   };
   const packages = dirname(dirname(await serverBinary(PYFTPDLIB)));
   const script = join(import.meta.dirname, '../python/pyftpdlib/server.py');

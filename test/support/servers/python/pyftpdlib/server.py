@@ -27,6 +27,7 @@ class Handler(TLS_FTPHandler):
     certfile = settings["certFile"]
     keyfile = settings["keyFile"]
     dtp_handler = Impostor if "impostor" in settings else TLS_DTPHandler
+    passive_ports = settings.get("passivePorts")
     proto_cmds = {
         name: command
         for name, command in TLS_FTPHandler.proto_cmds.items()

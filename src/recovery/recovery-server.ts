@@ -336,6 +336,12 @@ export function isOlderVersion(version: string, reference: string): boolean {
   return versionNumber.localeCompare(referenceNumber, 'en', { numeric: true }) < 0;
 }
 
+/** Returns whether two versions have the same major and minor number, such as 1.21.0 and 1.21.4. */
+export function isSameMinorVersion(version: string, reference: string): boolean {
+  const withoutPatch = (text: string) => findVersionNumber(text)?.replace(/\.\d+$/, '');
+  return withoutPatch(version) === withoutPatch(reference);
+}
+
 function findVersionNumber(version: string): string | undefined {
   return /\d+\.\d+\.\d+/.exec(version)?.[0];
 }

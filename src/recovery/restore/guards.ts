@@ -1,11 +1,12 @@
 // A "guard" is a condition that must hold before a restore sends anything to the cluster. The operator sees
-// what each guard has found in a table. The guards need no unseal keys, and change nothing.
+// what each guard has found in a table. The guards need no unseal keys, and change nothing. A guard
+// either passes, refuses the restore, or names a risk that the operator can accept in a terminal.
 
 import { formatCount, formatDuration, HOUR_MS } from '../../base/units.ts';
 import { type ErrorCode, SnapshotError } from '../../errors.ts';
 import { SNAPSHOT_API_PATH } from '../../vault/errors.ts';
-import type { Recovery } from '../recovery.ts';
-import { isOlderVersion } from '../recovery-server.ts';
+import { confirmOrThrow, type Recovery } from '../recovery.ts';
+import { isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
 import { readCapabilities } from '../secrets/read-capabilities.ts';
 import type { Snapshot } from '../select/choose.ts';
 import { describeOtherCluster, type RestoreTarget } from './target.ts';
@@ -14,6 +15,8 @@ export interface Guard {
   readonly name: 'cluster' | 'seal' | 'version' | 'age' | 'health' | 'safety snapshot';
   readonly finding: string;
   readonly error?: SnapshotError;
+  /** The restore needs a yes to `question`. `advice` says how to avoid the risk instead. */
+  readonly risk?: { readonly question: string; readonly advice: string };
 }
 
 interface GuardOptions {
@@ -40,6 +43,15 @@ export function checkGuards(
     checkHealth(target),
     checkSafetySnapshot(options),
   ].filter((guard) => guard !== undefined);
+}
+
+/** Throws unless the operator accepts every risk that the guards have found. */
+export async function confirmRisks(recovery: Recovery, guards: readonly Guard[]): Promise<void> {
+  for (const { finding, risk } of guards) {
+    if (risk === undefined) continue;
+    const advice = `${risk.advice}. To restore anyway, run this in a terminal and confirm`;
+    await confirmOrThrow(recovery, new SnapshotError('refused', finding, { advice }), risk.question);
+  }
 }
 
 function refuse(name: Guard['name'], finding: string, advice: string, code: ErrorCode = 'refused'): Guard {
@@ -79,13 +91,21 @@ function checkVersion({ summary, manifest, claim }: Snapshot, { cluster }: Resto
   const otherProduct = [summary.product, claim?.product].find(
     (name) => name !== undefined && name !== product,
   );
-  const newerVersion = snapshotVersions.find((snapshotVersion) => isOlderVersion(version, snapshotVersion));
+  const newerVersions = snapshotVersions.filter((snapshotVersion) =>
+    isOlderVersion(version, snapshotVersion),
+  );
+  const newerMinorVersion = newerVersions.find((newer) => !isSameMinorVersion(version, newer));
+  const newerVersion = newerMinorVersion ?? newerVersions[0];
 
   const origin = `${otherProduct ?? product} ${newerVersion ?? snapshotVersions.at(-1) ?? ''}`;
   const mismatch = `the snapshot is from ${origin}, but this is ${product} ${version}`;
   if (otherProduct) return refuse('version', mismatch, OTHER_PRODUCT_ADVICE[product]);
-  if (newerVersion) return refuse('version', mismatch, 'upgrade the servers first');
-  return { name: 'version', finding: `${product} ${version}` };
+  if (newerVersion === undefined) return { name: 'version', finding: `${product} ${version}` };
+
+  const advice = 'upgrade the servers first';
+  if (newerMinorVersion) return refuse('version', mismatch, advice);
+  const question = 'An older version might not understand all of the data. Restore anyway?';
+  return { name: 'version', finding: mismatch, risk: { question, advice } };
 }
 
 function checkAge({ takenAt, summary }: Snapshot, { now, maxLossMs }: GuardOptions): Guard {
@@ -106,7 +126,9 @@ function checkHealth({ nodeIds, unhealthyNodes }: RestoreTarget): Guard {
   }
   if (unhealthyNodes.length === 0) return { name: 'health', finding: nodeCount };
   const advice = 'repair it, or remove it from the cluster with "operator raft remove-peer"';
-  return refuse('health', `not healthy: ${unhealthyNodes.join(', ')}`, advice);
+  const question =
+    'If another node fails during the restore, the cluster might lose its quorum. Restore anyway?';
+  return { name: 'health', finding: `not healthy: ${unhealthyNodes.join(', ')}`, risk: { question, advice } };
 }
 
 function checkSafetySnapshot({ skipsSafetySnapshot, hasDestination }: GuardOptions): Guard {

@@ -23,7 +23,7 @@ import type { SnapshotSelector } from '../select/candidates.ts';
 import { type Snapshot, withSnapshot } from '../select/choose.ts';
 import { findDeletionWarning } from '../select/deletion-warning.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
-import { checkGuards, type Guard, requirePermissions } from './guards.ts';
+import { checkGuards, confirmRisks, type Guard, requirePermissions } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';
 import { keepForAWeek, saveCurrentState } from './safety-snapshot.ts';
 import {
@@ -133,7 +133,10 @@ export async function restoreCluster(offline: Recovery, request: RestoreRequest)
     const { server, cluster } = target;
     const release = isDryRun ? undefined : await lockRecovery(recovery, server.address, cluster.cluster_id);
     try {
-      if (!isDryRun) await operator.confirmPlan(plan);
+      if (!isDryRun) {
+        await confirmRisks(recovery, guards);
+        await operator.confirmPlan(plan);
+      }
       const statesThreshold = snapshot.summary.seal !== undefined;
       if (statesThreshold) await confirmThreshold(recovery, snapshot, cluster, options);
       const cloneEvidence = findCloneEvidence(snapshot, target);

@@ -1,8 +1,12 @@
 // The `bootstrap` command. The procedure is in recovery/bootstrap/: this file passes it the flags and
 // describes its outcome.
 
-import { type BootstrapOutcome, bootstrapCluster, withNewNodes } from '../../recovery/bootstrap/bootstrap.ts';
-import type { BootstrapOptions, KeyCheck } from '../../recovery/bootstrap/restore-selected.ts';
+import { bootstrapCluster, withNewNodes } from '../../recovery/bootstrap/bootstrap.ts';
+import type {
+  BootstrapOptions,
+  BootstrapResult,
+  KeyCheck,
+} from '../../recovery/bootstrap/restore-selected.ts';
 import type { Snapshot } from '../../recovery/select/choose.ts';
 import { forEachCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
@@ -52,7 +56,7 @@ const DRY_RUN_RESULTS: Readonly<
   },
 };
 
-function describeOutcome(outcome: BootstrapOutcome, address: string): Result {
+function describeOutcome(outcome: BootstrapResult, address: string): Result {
   if (outcome.state === 'nothing to do')
     return { rows: [{ result: 'nothing to do', why: outcome.reason }], problems: [] };
 

@@ -1,10 +1,10 @@
 import { bestEffort, unlessAborted, withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
-import { joinKey } from '../../base/object-key.ts';
 import { MINUTE_MS } from '../../base/units.ts';
 import { takeInventory } from '../../catalog/inventory.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import { suggestWriteOnly } from '../../storage/errors.ts';
+import { locateFolder } from '../../storage/snapshots/folder.ts';
 import { unreachableError } from '../../vault/errors.ts';
 import { askLeader, repeatAnnouncement, showAlive } from '../canary.ts';
 import type { Cluster, Destination, ListingResult } from '../cluster.ts';
@@ -185,7 +185,7 @@ async function refreshDestination(
   state: ClusterState,
   signal: AbortSignal,
 ): Promise<DestinationState> {
-  const { storage, prefix } = destination;
+  const { storage } = destination;
   const { name, definition } = storage;
   const existing = state.destinations.find((candidate) => candidate.name === name);
   const now = cluster.clock.now();
@@ -203,8 +203,7 @@ async function refreshDestination(
     }),
     name,
     kind: definition.kind,
-    // A storage can only locate files, so locate a made-up file and remove its name again.
-    location: storage.locate(joinKey(prefix, 'any')).replace(/[/#: ]*any$/, ''),
+    location: locateFolder(destination),
     is_per_node: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
   };
   if (listing === undefined) return previous;

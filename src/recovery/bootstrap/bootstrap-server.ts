@@ -2,7 +2,8 @@
 //
 // 1. Initialize the server, because it accepts no snapshot before that. This creates an empty, temporary
 //    cluster. Its root token and keys, the "temporary keys", are saved in the progress file.
-// 2. Upload the snapshot, and wait until the temporary keys stop working. That shows that it was applied.
+// 2. Record which snapshot is sent, upload it, and wait until the temporary keys stop working. That shows
+//    that it was applied.
 // 3. Unseal the server with the snapshot's keys, check its cluster ID, and remove the progress file.
 //
 // Each step asks the server whether it is already done, so a run that was killed can be started again.
@@ -12,7 +13,7 @@ import { rm } from 'node:fs/promises';
 import { NEVER_ABORTED } from '../../base/async/timeout.ts';
 import type { Progress } from '../../base/progress.ts';
 import type { Secret } from '../../base/secret.ts';
-import { poll, systemClock, trackDuration } from '../../base/time/clock.ts';
+import { pause, poll, systemClock, trackDuration } from '../../base/time/clock.ts';
 import { ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
@@ -27,11 +28,12 @@ import {
   type TemporaryKeys,
   writeTemporaryKeys,
 } from './progress-file.ts';
+import { forgetSentSnapshot, readSentSnapshot, recordSentSnapshot } from './sent-snapshot.ts';
 
 type ServerSoftware = Pick<ClusterFacts, 'product' | 'server_version'>;
 
 /** Throws if a server with this product and version must not receive the snapshot. */
-export type SoftwareCheck = (software: ServerSoftware) => void;
+export type SoftwareCheck = (software: ServerSoftware) => Promise<void>;
 
 interface BootstrapSettings {
   /** The snapshot's unseal keys. With auto-unseal, none are needed. */
@@ -39,6 +41,7 @@ interface BootstrapSettings {
   readonly progressPath: string;
   /** The other new nodes. With auto-unseal, they can join before the restore, and can become the leader. */
   readonly peers?: readonly RecoveryServer[];
+  /** By default, a server is refused if it is older than the snapshot. */
   readonly checkSoftware?: SoftwareCheck;
   /** What to do if the server's KMS cannot decrypt the snapshot. */
   readonly kmsAdvice: string;
@@ -61,6 +64,9 @@ type DataState = 'empty' | 'restored' | 'unknown';
 
 const READY_TIMEOUT_MS = 2 * 60_000;
 const CHECK_LOG_ADVICE = "check the server's log";
+export const START_OVER_ADVICE =
+  'To start over, check that nobody has used the server. ' +
+  'Then stop it, move its data directory aside, start it and run this again';
 
 /**
  * Throws if the server cannot take this snapshot. This needs no keys and changes nothing. With an emergency
@@ -69,7 +75,10 @@ const CHECK_LOG_ADVICE = "check the server's log";
 export async function checkServer(
   server: RecoveryServer,
   snapshot: Snapshot,
-  { hasKit, checkSoftware }: Pick<BootstrapSettings, 'checkSoftware'> & { readonly hasKit: boolean },
+  {
+    hasKit,
+    checkSoftware = makeVersionCheck(server, snapshot),
+  }: Pick<BootstrapSettings, 'checkSoftware'> & { readonly hasKit: boolean },
 ): Promise<void> {
   const status = await awaitSealStatus(server);
   requireMatchingSeal(server, status, hasKit ? 'shamir' : snapshot.seal?.type);
@@ -77,15 +86,21 @@ export async function checkServer(
   if (status.initialized) return;
 
   const software = await identifyEmptyServer(server);
-  if (software === undefined) return;
-  requireRecentVersion(server, snapshot, software);
-  checkSoftware?.(software);
+  if (software) await checkSoftware(software);
 }
 
 export async function bootstrapServer(
   server: RecoveryServer,
   snapshot: Snapshot,
-  { keys, progressPath, peers = [], checkSoftware, kmsAdvice, progress, print }: BootstrapSettings,
+  {
+    keys,
+    progressPath,
+    peers = [],
+    checkSoftware = makeVersionCheck(server, snapshot),
+    kmsAdvice,
+    progress,
+    print,
+  }: BootstrapSettings,
 ): Promise<void> {
   const nodes = { server, peers };
   requireMatchingSeal(server, await awaitSealStatus(server), snapshot.seal?.type);
@@ -97,11 +112,13 @@ export async function bootstrapServer(
   );
 
   if ((await awaitDataState(nodes, temporaryKeys, isFirstRun)) === 'empty') {
-    const software = await server.describe();
-    requireRecentVersion(server, snapshot, software);
-    checkSoftware?.(software);
+    await checkSoftware(await server.describe());
     await awaitJoiningPeers(nodes, snapshot, temporaryKeys.token);
+    await recordSentSnapshot(progressPath, snapshot);
     await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys, { kmsAdvice, progress, print });
+  } else if ((await readSentSnapshot(progressPath))?.sha256 !== snapshot.summary.sha256) {
+    const fact = `already has data, and there is no record that it is from ${snapshot.name}`;
+    throw server.makeError('refused', fact, `to keep that data, unseal the server. ${START_OVER_ADVICE}`);
   }
 
   await progress.track('waiting for the server to become active', () =>
@@ -123,18 +140,36 @@ export async function describeBootstrapProgress(
   const temporaryKeys = await readTemporaryKeys(progressPath);
   // A progress file without keys means that the initialization has not finished. The upload only begins after
   // the initialization, so the server cannot have the snapshot yet.
-  if (!temporaryKeys && existsSync(progressPath)) return PROGRESS_PHRASES.empty;
+  if (!temporaryKeys && existsSync(progressPath)) return await describeData('empty', progressPath);
   // The only way to learn a sealed server's state is to try our keys. That would discard the unseal keys that
   // people have entered, so report the state as unknown.
-  if (!temporaryKeys || status.sealed) return PROGRESS_PHRASES.unknown;
-  return PROGRESS_PHRASES[await readDataState(server, temporaryKeys)];
+  if (!temporaryKeys || status.sealed) return await describeData('unknown', progressPath);
+  return await describeData(await readDataState(server, temporaryKeys), progressPath);
 }
 
-const PROGRESS_PHRASES: Readonly<Record<DataState, string>> = {
-  empty: 'the server does not have the snapshot yet',
-  restored: 'the server has the snapshot',
-  unknown: 'the server might have the snapshot',
-};
+/** Names the snapshot that was sent to the server, because this run might have selected another one. */
+async function describeData(state: DataState, progressPath: string): Promise<string> {
+  if (state === 'empty') return 'the server does not have the snapshot yet';
+  const sent = await readSentSnapshot(progressPath);
+  const snapshot = sent ? `the snapshot ${sent.name}` : 'a snapshot';
+  return `the server ${state === 'restored' ? 'has' : 'might have'} ${snapshot}`;
+}
+
+/**
+ * Returns whether an earlier run's upload has had no effect. That takes a while, because the server
+ * might be about to apply it. A sealed server cannot tell, and is left alone.
+ */
+export async function staysEmpty({ server, peers }: Nodes, progressPath: string): Promise<boolean> {
+  const temporaryKeys = await readTemporaryKeys(progressPath);
+  if (temporaryKeys === undefined) return false;
+  const isEmpty = async () => {
+    const leader = await findLeadingNode(server, peers);
+    return (await leader.isActive()) && (await leader.checkToken(temporaryKeys.token)) === 'valid';
+  };
+  if (!(await isEmpty())) return false;
+  await pause(APPLY_START_TIMEOUT_MS, server.signal);
+  return await isEmpty();
+}
 
 /** Returns whether an interrupted bootstrap got so far that the cluster is unsealed and has the snapshot. */
 export async function isBootstrapComplete(
@@ -184,18 +219,25 @@ async function identifyEmptyServer(server: RecoveryServer): Promise<ServerSoftwa
   return { product: isVault ? 'vault' : 'openbao', server_version: health.version };
 }
 
+function makeVersionCheck(server: RecoveryServer, snapshot: Snapshot): SoftwareCheck {
+  return async (software) => {
+    const downgrade = findDowngrade(server, snapshot, software);
+    if (downgrade) throw downgrade;
+  };
+}
+
 /**
- * Throws if this server runs an older version than the server that took the snapshot. An older version could
- * not open the snapshot.
+ * Returns an error if this server runs an older version than the server that took the snapshot. An older
+ * version might not understand all of the snapshot's data.
  */
-function requireRecentVersion(
+export function findDowngrade(
   server: RecoveryServer,
   { manifest }: Snapshot,
   { product, server_version: version }: ServerSoftware,
-): void {
-  if (manifest?.product !== product || !isOlderVersion(version, manifest.server_version)) return;
+): SnapshotError | undefined {
+  if (manifest?.product !== product || !isOlderVersion(version, manifest.server_version)) return undefined;
   const fact = `runs version ${version}, but the snapshot is from ${manifest.server_version}`;
-  throw server.makeError('refused', fact, 'upgrade it first');
+  return server.makeError('refused', fact, 'upgrade it first');
 }
 
 /**
@@ -226,6 +268,7 @@ async function initializeServer(
   // using these numbers after the restore, until it is restarted.
   const { type, shares = 1, threshold = 1 } = seal ?? {};
   const command = api.initialize(type === 'shamir' ? 'unseal keys' : 'recovery keys', shares, threshold);
+  await forgetSentSnapshot(progressPath);
   await createProgressFile(progressPath);
 
   // The server sends the keys only once, so not even Ctrl-C may interrupt this request.

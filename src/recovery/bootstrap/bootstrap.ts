@@ -10,6 +10,7 @@
 // - bootstrap-server.ts initializes the server, uploads the snapshot and unseals the server. Isolated servers
 //   get their data in the same way.
 // - progress-file.ts handles the file that exists while a bootstrap is incomplete.
+// - sent-snapshot.ts records which snapshot the server has got.
 
 import { existsSync } from 'node:fs';
 import { HOUR_MS } from '../../base/units.ts';
@@ -20,14 +21,18 @@ import { thisHost } from '../../vault/leader.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { findCandidates } from '../select/candidates.ts';
+import { withSnapshot } from '../select/choose.ts';
 import { confirmFirstPeer, findPeerByHostname } from './peers.ts';
 import { progressFilePath } from './progress-file.ts';
 import {
   type BootstrapJob,
   type BootstrapOptions,
   type BootstrapResult,
+  describeNoSnapshots,
+  REPLACE_DATA_ADVICE,
   restoreSelected,
 } from './restore-selected.ts';
+import { describeOrigin, readSentSnapshot } from './sent-snapshot.ts';
 
 export interface NewNodes extends Pick<BootstrapJob, 'server' | 'peers'> {
   /**
@@ -36,8 +41,6 @@ export interface NewNodes extends Pick<BootstrapJob, 'server' | 'peers'> {
    */
   readonly url: string;
 }
-
-export type BootstrapOutcome = BootstrapResult | { readonly state: 'nothing to do'; readonly reason: string };
 
 export async function withNewNodes<Result>(
   { values: { addr, tls } }: Recovery['loaded'],
@@ -74,13 +77,13 @@ export async function bootstrapCluster(
   recovery: Recovery,
   { url, server, peers }: NewNodes,
   options: BootstrapOptions,
-): Promise<BootstrapOutcome> {
+): Promise<BootstrapResult> {
   const progressPath = progressFilePath(recovery.stateDirectory, url);
   const release = await lockRecovery(recovery, url);
   return await bootstrapIfNeeded({ recovery, server, peers, progressPath, options }).finally(release);
 }
 
-async function bootstrapIfNeeded(job: BootstrapJob): Promise<BootstrapOutcome> {
+async function bootstrapIfNeeded(job: BootstrapJob): Promise<BootstrapResult> {
   const { recovery, server, progressPath, options } = job;
   recovery.print(`waiting for ${server.address}`);
   const status = await awaitResponse(server, options);
@@ -97,8 +100,26 @@ async function bootstrapIfNeeded(job: BootstrapJob): Promise<BootstrapOutcome> {
   const result = await restoreSelected(
     recovery.askForKeys ? { ...job, beforeRestore: () => requireStillEmpty(job) } : job,
   );
-  const reason = 'no snapshots found: initialize the server, unless another node has snapshots';
-  return result ?? { state: 'nothing to do', reason };
+  if (result) return result;
+
+  // If the server is initialized, an earlier run has found a snapshot.
+  if (status.initialized || expectsSnapshots(job)) throw noSnapshotsError(recovery);
+  const reason = `${describeNoSnapshots(recovery)}: initialize the server, unless another node has snapshots`;
+  return { state: 'nothing to do', reason };
+}
+
+/**
+ * Whether this is a recovery, and not the unattended first start of a new installation. Such a start has no
+ * terminal, and there are no unseal keys yet.
+ */
+function expectsSnapshots({ recovery, options }: BootstrapJob): boolean {
+  return options.keys !== undefined || recovery.confirm !== undefined;
+}
+
+function noSnapshotsError(recovery: Recovery): SnapshotError {
+  return new SnapshotError('not_found', describeNoSnapshots(recovery), {
+    advice: 'check the path, bucket and prefix in the configuration, or name a file with --snapshot ./FILE',
+  });
 }
 
 /**
@@ -121,21 +142,33 @@ async function requireStillEmpty(job: BootstrapJob): Promise<void> {
  * bootstrap.
  */
 async function explainInitializedServer(
-  { recovery, server }: BootstrapJob,
+  job: BootstrapJob,
   { cluster_id: serverClusterId }: SealStatus,
 ): Promise<string> {
+  const { recovery, server, options } = job;
   const { address } = server;
-  if (!serverClusterId)
-    return (
-      `${address} is already initialized, but sealed: unseal it, ` +
-      'and run this again to check whether it has the restored data'
-    );
+  // The nodes that have joined the first one have no record of the snapshot.
+  const isLaterPeer = options.peerUrls?.slice(1).some((url) => url === findOwnUrl(job));
+  const hasChosen = Boolean(options.snapshot || options.before) && !isLaterPeer;
+  const chosenName = hasChosen ? await requireChosenSnapshot(job, serverClusterId) : undefined;
+
+  // With `--wait`, the command might run at every start of a node that is in use.
+  const expectsRestoredServer = expectsSnapshots(job) && !options.wait;
+  if (!serverClusterId) {
+    const fact = 'is already initialized, but sealed';
+    const advice = 'unseal it, and run this again to check whether it has the restored data';
+    if (expectsRestoredServer) throw server.makeError('not_opened', fact, advice);
+    return `${address} ${fact}: ${advice}`;
+  }
+  if (chosenName) return `${address} was already bootstrapped from ${chosenName}`;
 
   // The server is already running, and this comparison is only an extra check. So an unreachable destination
   // must not make the command fail.
   const candidateList = await ignoreFailure(findCandidates(recovery, {}), recovery.signal);
   const snapshotClusterId = candidateList?.candidates.find(({ clusterId }) => clusterId)?.clusterId;
-  if (!snapshotClusterId || snapshotClusterId === serverClusterId) return `${address} is already initialized`;
+  if (snapshotClusterId === serverClusterId) return `${address} is already initialized`;
+  if (candidateList?.candidates.length === 0 && expectsRestoredServer) throw noSnapshotsError(recovery);
+  if (!snapshotClusterId) return `${address} is already initialized, and was not compared with any snapshot`;
 
   const message = `${address}: belongs to cluster ${serverClusterId}, but the snapshots are from ${snapshotClusterId}`;
   throw new SnapshotError('refused', message, {
@@ -145,17 +178,42 @@ async function explainInitializedServer(
 }
 
 /**
+ * Throws unless an earlier run has bootstrapped the server from the snapshot that `--snapshot` or `--before`
+ * selects. Returns that snapshot's name. `serverClusterId` is undefined while the server is sealed.
+ */
+async function requireChosenSnapshot(
+  { recovery, server, progressPath, options }: BootstrapJob,
+  serverClusterId: string | undefined,
+): Promise<string> {
+  const rules = { snapshot: options.snapshot, before: options.before, isReadOnly: true };
+  return await withSnapshot(recovery, rules, async ({ name, summary, manifest }) => {
+    // The record is outdated if someone has emptied and initialized the server since.
+    const isOtherCluster = serverClusterId && manifest && manifest.cluster_id !== serverClusterId;
+    const sent = isOtherCluster ? undefined : await readSentSnapshot(progressPath);
+    if (sent?.sha256 === summary.sha256) return name;
+    throw server.makeError('refused', describeOrigin(sent, name), REPLACE_DATA_ADVICE);
+  });
+}
+
+/** Returns this server's URL in `--peers`, or undefined if neither its URL nor the host's name is there. */
+function findOwnUrl({ recovery, server: { address }, options }: BootstrapJob): string | undefined {
+  const peerUrls = options.peerUrls ?? [address];
+  const configuredUrl = peerUrls.find((url) => parseAddress(url).address === address);
+  return configuredUrl ?? findPeerByHostname(peerUrls, recovery.host.hostname);
+}
+
+/**
  * Returns why this server should join another node instead of creating the cluster. Returns undefined if this
  * server is the first node in `--peers`, and all other nodes are empty. Throws if it is unclear which
  * node this server is.
  */
-async function findReasonToJoin({ recovery, server, options }: BootstrapJob): Promise<string | undefined> {
-  const { host, loaded, print, signal } = recovery;
+async function findReasonToJoin(job: BootstrapJob): Promise<string | undefined> {
+  const { recovery, server, options } = job;
+  const { loaded, print, signal } = recovery;
   const { address } = server;
   const peerUrls = options.peerUrls ?? [address];
   const [firstUrl = '', ...laterUrls] = peerUrls;
-  const configuredUrl = peerUrls.find((url) => parseAddress(url).address === address);
-  const ownUrl = configuredUrl ?? findPeerByHostname(peerUrls, host.hostname);
+  const ownUrl = findOwnUrl(job);
   if (ownUrl === undefined) throw new SnapshotError('usage', `--peers: must contain this server, ${address}`);
   if (ownUrl !== firstUrl) return `${firstUrl} creates the cluster, then this server joins it`;
 
@@ -168,7 +226,7 @@ async function findReasonToJoin({ recovery, server, options }: BootstrapJob): Pr
     if (initialized) return `${url} is already initialized: join this server to its cluster`;
   }
   // This check comes last, because the names of new nodes might only resolve once those nodes are running.
-  if (configuredUrl === undefined) await confirmFirstPeer(peerUrls, thisHost, signal);
+  if (parseAddress(ownUrl).address !== address) await confirmFirstPeer(peerUrls, thisHost, signal);
   return undefined;
 }
 

@@ -2,10 +2,13 @@
 // this with and without `--sidecar`, once it has decided that this node creates the cluster.
 
 import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { toShellWord } from '../../base/text/shell-word.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import { hasUnknownSeal } from '../../snapshot/archive/unknown-contents.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
-import type { Recovery } from '../recovery.ts';
+import { locateFolder } from '../../storage/snapshots/folder.ts';
+import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
 import { tryConnect } from '../sandbox/require-isolation.ts';
@@ -17,14 +20,21 @@ import {
   bootstrapServer,
   checkServer,
   describeBootstrapProgress,
+  findDowngrade,
+  isBootstrapComplete,
   type SoftwareCheck,
+  START_OVER_ADVICE,
+  staysEmpty,
 } from './bootstrap-server.ts';
+import { describeOrigin, readSentSnapshot } from './sent-snapshot.ts';
 
 export interface BootstrapOptions extends SnapshotSelector {
   /** The URLs of all new nodes, from `--peers`. Only the first node creates the cluster. */
   readonly peerUrls: readonly string[] | undefined;
   /** The product that the new server is expected to run, if that is not the snapshot's product. */
   readonly product?: string;
+  /** The values of `--keys`. */
+  readonly keys?: readonly string[];
   readonly dryRun?: boolean;
   readonly sidecar?: boolean;
   /** Whether to wait for the nodes to start, and for the operator to unseal the server. */
@@ -48,6 +58,7 @@ export interface BootstrapJob {
 export type KeyCheck = 'keys are valid' | 'too few keys' | 'unknown format' | 'needs its KMS';
 
 export type BootstrapResult =
+  | { readonly state: 'nothing to do'; readonly reason: string }
   | { readonly state: 'would be restored'; readonly snapshot: Snapshot; readonly keyCheck: KeyCheck }
   | { readonly state: 'restored'; readonly snapshot: Snapshot; readonly seconds: number };
 
@@ -65,10 +76,11 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
   const startedMs = performance.now();
   let onlyNeedsUnsealing = false;
   const restore = async (verified: Snapshot): Promise<BootstrapResult> => {
-    await checkServer(server, verified, {
-      hasKit: recovery.unseal.kits.length > 0,
-      checkSoftware: makeProductCheck(verified, options),
-    });
+    const reason = await checkEarlierRun(job, verified);
+    if (reason) return { state: 'nothing to do', reason };
+
+    const checkSoftware = makeSoftwareCheck(job, verified);
+    await checkServer(server, verified, { hasKit: recovery.unseal.kits.length > 0, checkSoftware });
     if (!existsSync(progressPath)) await checkSourceCluster(job, verified);
     const warning = await findDeletionWarning(verified, options, recovery.signal);
     if (warning) await warnAndConfirm(job, warning.message, warning.fix);
@@ -80,7 +92,7 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
 
     await job.beforeRestore?.(snapshot);
     try {
-      await restoreAndUnseal({ ...job, recovery: withKeys }, snapshot);
+      await restoreAndUnseal({ ...job, recovery: withKeys }, snapshot, checkSoftware);
     } catch (error) {
       onlyNeedsUnsealing = hasCode(error, 'not_opened', 'wrong_unseal_keys');
       throw error;
@@ -134,14 +146,65 @@ function tryKeys({ unseal: { keys } }: Recovery, { summary, seal }: Snapshot): K
   return 'keys are valid';
 }
 
-function makeProductCheck({ manifest }: Snapshot, options: BootstrapOptions): SoftwareCheck {
-  const sourceProduct = manifest?.product;
-  return ({ product }) => {
-    if (sourceProduct === undefined || product === (options.product ?? sourceProduct)) return;
-    throw new SnapshotError('refused', `the snapshot is from ${sourceProduct}, not from ${product}`, {
-      advice: `to switch products, test it with "drill --rehearse", then add --product ${product}`,
-    });
+/** Says where a bootstrap has looked for snapshots, so that the operator can spot a mistyped location. */
+export function describeNoSnapshots({ destinations }: Recovery): string {
+  const locations = destinations.map(locateFolder);
+  return `no snapshots found in ${locations.join(', ')}`;
+}
+
+/**
+ * Keeps a run from continuing a bootstrap that has begun with another snapshot. The server would keep that
+ * snapshot, because the temporary token cannot upload a second one. Returns undefined if this run can
+ * continue, or the reason why there is nothing to do. Otherwise, it throws.
+ */
+async function checkEarlierRun(job: BootstrapJob, { name, summary }: Snapshot): Promise<string | undefined> {
+  const { recovery, server, peers, progressPath, options } = job;
+  if (!existsSync(progressPath)) return undefined;
+  const sent = await readSentSnapshot(progressPath);
+  if (sent?.sha256 === summary.sha256) return undefined;
+  if ((await server.status())?.initialized === false) return undefined;
+
+  if (await isBootstrapComplete(server, peers, progressPath)) {
+    const fact = describeOrigin(sent, name);
+    if (options.snapshot || options.before) throw server.makeError('refused', fact, REPLACE_DATA_ADVICE);
+    // The cluster is in use, so the latest snapshot might be its own.
+    if (!options.dryRun) await rm(progressPath);
+    return `${server.address} ${fact}`;
+  }
+
+  if (sent === undefined) return undefined;
+  const step = `checking whether the server has applied ${sent.name}`;
+  if (await recovery.progress.track(step, () => staysEmpty(job, progressPath))) return undefined;
+  const fact = `cannot switch to ${name}, because an earlier run has sent another snapshot`;
+  const advice = `to keep the earlier snapshot, unseal the server, or run this with --snapshot ${toShellWord(sent.name)} instead`;
+  throw server.makeError('refused', fact, `${advice}. ${START_OVER_ADVICE}`);
+}
+
+export const REPLACE_DATA_ADVICE = `to roll this cluster back, use "vault-snapshotd restore". ${START_OVER_ADVICE}`;
+
+/** Refuses another product, and asks about an older version. The check can run twice, but only asks once. */
+function makeSoftwareCheck({ recovery, server, options }: BootstrapJob, snapshot: Snapshot): SoftwareCheck {
+  let isDowngradeConfirmed = false;
+  return async (software) => {
+    requireProduct(snapshot, software.product, options);
+    const downgrade = findDowngrade(server, snapshot, software);
+    if (downgrade === undefined || isDowngradeConfirmed) return;
+
+    const advice =
+      'upgrade it first. To continue with this version, run "vault-snapshotd bootstrap" in a terminal and confirm';
+    if (options.dryRun) return recovery.print(`${downgrade.message}: ${advice}`);
+    const question = 'An older version might not understand all of the data. Bootstrap it anyway?';
+    await confirmOrThrow(recovery, downgrade.reworded({ advice }), question);
+    isDowngradeConfirmed = true;
   };
+}
+
+function requireProduct({ manifest }: Snapshot, product: string, options: BootstrapOptions): void {
+  const sourceProduct = manifest?.product;
+  if (sourceProduct === undefined || product === (options.product ?? sourceProduct)) return;
+  throw new SnapshotError('refused', `the snapshot is from ${sourceProduct}, not from ${product}`, {
+    advice: `to switch products, test it with "drill --rehearse", then add --product ${product}`,
+  });
 }
 
 /** This timeout is short, because lost nodes never respond, and a recovery should not wait for them. */
@@ -188,8 +251,8 @@ const KMS_ADVICE =
 async function restoreAndUnseal(
   { recovery, server, peers, progressPath, options }: BootstrapJob,
   snapshot: Snapshot,
+  checkSoftware: SoftwareCheck,
 ): Promise<void> {
-  const checkSoftware = makeProductCheck(snapshot, options);
   const settings = {
     keys: recovery.unseal.keys,
     progressPath,

@@ -18,7 +18,13 @@ import { findCandidates } from '../select/candidates.ts';
 import { isBootstrapComplete } from './bootstrap-server.ts';
 import { findOwnPeer, findReasonToWait, readNodeState } from './peers.ts';
 import { describeMissingKeys, progressFilePath, readTemporaryKeys } from './progress-file.ts';
-import { type BootstrapJob, type BootstrapOptions, restoreSelected } from './restore-selected.ts';
+import {
+  type BootstrapJob,
+  type BootstrapOptions,
+  describeNoSnapshots,
+  restoreSelected,
+} from './restore-selected.ts';
+import { readSentSnapshot } from './sent-snapshot.ts';
 
 export interface SidecarContext {
   readonly options: BootstrapOptions & { readonly peerUrls: readonly string[] };
@@ -101,7 +107,9 @@ async function attemptBootstrap(context: SidecarContext): Promise<AttemptOutcome
       return { state: 'done', message: `nothing to do: ${ownUrl} is already initialized` };
     if (state === 'initialized' && (await isBootstrapComplete(server, peers, progressPath))) {
       await rm(progressPath);
-      return { state: 'done', message: `nothing to do: ${ownUrl} already has the snapshot` };
+      const sent = await readSentSnapshot(progressPath);
+      const data = sent ? `the snapshot ${sent.name}` : 'data';
+      return { state: 'done', message: `nothing to do: ${ownUrl} already has ${data}` };
     }
     // Remove the progress file of an interrupted bootstrap if the node is empty. If it stayed and the node
     // later joined a cluster, the sidecar would mistake that cluster for an incomplete bootstrap.
@@ -178,9 +186,11 @@ async function restoreIntoFirstNode(
       },
     });
     if (result === undefined) {
-      const message = 'no snapshots found: if this is a new installation, run "vault operator init"';
+      const message = `${describeNoSnapshots(recovery)}: if this is a new installation, run "vault operator init"`;
       return { state: 'no snapshots', message };
     }
+    if (result.state === 'nothing to do')
+      return { state: 'done', message: `nothing to do: ${result.reason}` };
     const { name, takenAt } = result.snapshot;
     return { state: 'done', message: `restored ${name}, taken at ${takenAt.toISOString()}` };
   } catch (error) {

@@ -112,3 +112,9 @@ export async function readManifest(
     throw error.reworded({ message: `its manifest ${error.message}` });
   }
 }
+
+/** Returns the folder's URL or path, for messages. */
+export function locateFolder({ storage, prefix }: SnapshotFolder): string {
+  // A storage can only locate files, so locate a made-up file and remove its name again.
+  return storage.locate(joinKey(prefix, 'any')).replace(/[/#: ]*any$/, '');
+}

@@ -116,8 +116,8 @@ itConcurrent(
   'does not blame the KMS key if the server stays sealed after its KMS has decrypted the snapshot',
   async () => {
     const { stderr } = await bootstrapThroughProxy((exchange) => respondWithJson(exchange, 200, SEALED));
-    expect(stderr).toContain(
-      "stays sealed; the server might have the snapshot (restore_failed)\nfix: check the server's log",
+    expect(stderr).toMatch(
+      /stays sealed; the server might have the snapshot \S+\.snap \(restore_failed\)\nfix: check the server's log/,
     );
   },
 );

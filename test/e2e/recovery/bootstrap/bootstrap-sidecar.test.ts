@@ -28,7 +28,7 @@ itConcurrent('lets the operator initialize a new installation that has no snapsh
   const node = await emptyVaultForTest();
   const destinations = { local_storage: { path: await scratchDirectory() } };
   const sidecar = await startSidecar(node.address, [node.address], destinations);
-  await sidecar.line(/^no snapshots found: .* "vault operator init"/);
+  await sidecar.line(/^no snapshots found in \S+: .* "vault operator init"/);
   await node.init(1, 1);
   await sidecar.line(/^nothing to do/);
   await expectCleanStop(sidecar);

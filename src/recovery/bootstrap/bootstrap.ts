@@ -32,7 +32,7 @@ import {
   REPLACE_DATA_ADVICE,
   restoreSelected,
 } from './restore-selected.ts';
-import { describeOrigin, readSentSnapshot } from './sent-snapshot.ts';
+import { describeServerData, readSentSnapshot } from './sent-snapshot.ts';
 
 export interface NewNodes extends Pick<BootstrapJob, 'server' | 'peers'> {
   /**
@@ -191,7 +191,7 @@ async function requireChosenSnapshot(
     const isOtherCluster = serverClusterId && manifest && manifest.cluster_id !== serverClusterId;
     const sent = isOtherCluster ? undefined : await readSentSnapshot(progressPath);
     if (sent?.sha256 === summary.sha256) return name;
-    throw server.makeError('refused', describeOrigin(sent, name), REPLACE_DATA_ADVICE);
+    throw server.makeError('refused', describeServerData(sent, name), REPLACE_DATA_ADVICE);
   });
 }
 

@@ -26,7 +26,7 @@ import {
   START_OVER_ADVICE,
   staysEmpty,
 } from './bootstrap-server.ts';
-import { describeOrigin, readSentSnapshot } from './sent-snapshot.ts';
+import { describeServerData, readSentSnapshot } from './sent-snapshot.ts';
 
 export interface BootstrapOptions extends SnapshotSelector {
   /** The URLs of all new nodes, from `--peers`. Only the first node creates the cluster. */
@@ -165,7 +165,7 @@ async function checkEarlierRun(job: BootstrapJob, { name, summary }: Snapshot): 
   if ((await server.status())?.initialized === false) return undefined;
 
   if (await isBootstrapComplete(server, peers, progressPath)) {
-    const fact = describeOrigin(sent, name);
+    const fact = describeServerData(sent, name);
     if (options.snapshot || options.before) throw server.makeError('refused', fact, REPLACE_DATA_ADVICE);
     // The cluster is in use, so the latest snapshot might be its own.
     if (!options.dryRun) await rm(progressPath);

@@ -29,7 +29,7 @@ export async function forgetSentSnapshot(progressPath: string): Promise<void> {
 }
 
 /** Says where the data of an initialized server is from, if it is not known to be the selected snapshot. */
-export function describeOrigin(sent: SentSnapshot | undefined, selectedName: string): string {
+export function describeServerData(sent: SentSnapshot | undefined, selectedName: string): string {
   if (sent === undefined) return `is already initialized, and there is no record that it has ${selectedName}`;
   if (sent.name === selectedName) return `was bootstrapped from another snapshot named ${selectedName}`;
   return `was bootstrapped from ${sent.name}, not from ${selectedName}`;

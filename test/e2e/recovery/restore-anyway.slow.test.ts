@@ -8,11 +8,11 @@ import {
   createRecoveryFixture,
   mountSecret,
   secretOf,
-} from '../../../support/fixtures/recovery-fixture.ts';
-import { itConcurrent, onTestFinished } from '../../../support/helpers/test-end.ts';
-import { healthyVoters, startCluster } from '../../../support/servers/vault/cluster.ts';
-import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
+} from '../../support/fixtures/recovery-fixture.ts';
+import { itConcurrent, onTestFinished } from '../../support/helpers/test-end.ts';
+import { healthyVoters, startCluster } from '../../support/servers/vault/cluster.ts';
+import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
+import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 
 const REFUSAL = { code: 5, problems: [{ fix: expect.stringContaining('in a terminal') }] };
 

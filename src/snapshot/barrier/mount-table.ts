@@ -143,7 +143,9 @@ export class MountTable {
     const moved = mounts.filter(({ path, entry }) => path !== this.pathsByUuid.get(entry.uuid));
     for (const { path } of moved) {
       const rivals = mounts.filter((mount) => mount.path.startsWith(path) || path.startsWith(mount.path));
-      const latest = [...this.#laterPaths.keys()].find((uuid) => rivals.some(({ entry }) => entry.uuid === uuid));
+      const latest = [...this.#laterPaths.keys()].find((uuid) =>
+        rivals.some(({ entry }) => entry.uuid === uuid),
+      );
       for (const { prefix, entry } of rivals) if (entry.uuid !== latest) this.mounts.delete(prefix);
     }
   }

@@ -20,13 +20,13 @@ import {
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { ok, SEAL_STATUS } from '../../../support/fixtures/vault-client-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
-import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { bucketSettings, makeBucket } from '../../../support/servers/storage/s3-server.ts';
 import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
-import { newBucket } from '../../../support/storage/buckets.ts';
+import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+import { newBucket } from '../../../support/storage/buckets.ts';
 
 it('does not use an outdated snapshot without a confirmation if another node has a newer one', async () => {
   const node = await vaultForTest();
@@ -56,7 +56,9 @@ it('does not use an outdated snapshot without a confirmation if another node has
     await recover(thisHost, [], async () => 'n'),
     await runRestore(thisHost, '--confirm', await clusterNameOf(node)),
   ]) {
-    const message = expect.stringContaining(`${old}: might be outdated: ${latest}: is not here, but vault-0 stored it`);
+    const message = expect.stringContaining(
+      `${old}: might be outdated: ${latest}: is not here, but vault-0 stored it`,
+    );
     const fix = expect.stringContaining(`--snapshot ${old}`);
     expect(refused, refused.stderr).toMatchObject({ code: 5, problems: [{ message, fix }] });
   }
@@ -115,7 +117,10 @@ it('only mentions an outdated snapshot if a command changes nothing', async () =
   expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining(MIGHT_BE_OUTDATED) });
 });
 
-it.each(['one download', 'every download'])('never bootstraps from the previous snapshot if %s of the latest fails', async (failing) => {
+it.each([
+  'one download',
+  'every download',
+])('never bootstraps from the previous snapshot if %s of the latest fails', async (failing) => {
   const [source, server, s3] = await Promise.all([vaultForTest(), emptyVaultForTest(), sharedSeaweedfs()]);
   const bucket = newBucket();
   await makeBucket(s3, bucket);
@@ -125,7 +130,9 @@ it.each(['one download', 'every download'])('never bootstraps from the previous 
   let latest = '';
   for (const value of ['old', 'new']) {
     await source.write('app/secret', { value });
-    latest = String((await sourceHost.call(['--once', '--json', '--config', sourceHost.config])).rows[0]?.name);
+    latest = String(
+      (await sourceHost.call(['--once', '--json', '--config', sourceHost.config])).rows[0]?.name,
+    );
   }
   let failures = 0;
   const proxy = await proxyForTest(s3.endpoint, (exchange) => {
@@ -134,9 +141,13 @@ it.each(['one download', 'every download'])('never bootstraps from the previous 
     return fails ? exchange.respond(503) : passThrough(exchange);
   });
   server.adopt(source);
-  const host = await createRecoveryFixture(server, { aws_storage: { ...aws_storage, s3_endpoint: proxy.address } });
+  const host = await createRecoveryFixture(server, {
+    aws_storage: { ...aws_storage, s3_endpoint: proxy.address },
+  });
 
   const { code, stderr } = await host.call(['bootstrap', '--config', host.config]);
 
-  expect([code, await secretOf(server)], stderr).toEqual(failing === 'one download' ? [0, 'new'] : [5, undefined]);
+  expect([code, await secretOf(server)], stderr).toEqual(
+    failing === 'one download' ? [0, 'new'] : [5, undefined],
+  );
 });

@@ -38,7 +38,14 @@ const SCRIPT: Circumstances = { purpose: 'recover', isNamed: false, canAsk: fals
 const TERMINAL: Circumstances = { ...SCRIPT, canAsk: true };
 const POD: Circumstances = { ...SCRIPT, purpose: 'pod bootstrap' };
 
-describe.each<State>(['bare', 'unsigned', 'future', 'truncated', 'marked', 'repaired'])('after a newer snapshot in the state %s', (state) => {
+describe.each<State>([
+  'bare',
+  'unsigned',
+  'future',
+  'truncated',
+  'marked',
+  'repaired',
+])('after a newer snapshot in the state %s', (state) => {
   it.each<[string, string, Circumstances]>([
     ['a script', 'refuse', SCRIPT],
     ['a terminal', 'ask', TERMINAL],
@@ -58,7 +65,10 @@ describe('a pod', () => {
     expect(decide(gapsOf(['truncated', 'marked']), POD)).toEqual({ action: 'use' });
   });
 
-  const unreachable: Gap = { kind: 'unreadable', error: new SnapshotError('storage_unavailable', 'far: unreachable') };
+  const unreachable: Gap = {
+    kind: 'unreadable',
+    error: new SnapshotError('storage_unavailable', 'far: unreachable'),
+  };
   it.each([
     ['is not signed', gapsOf(['unsigned'])],
     ['has no manifest', gapsOf(['bare'])],

@@ -280,7 +280,9 @@ itConcurrent(
       { name: 'far', ...aws_storage, s3_endpoint: proxy.address },
     ];
     const sidecar = await startSidecar(node.address, [node.address], { aws_storage: buckets });
-    expect(await sidecar.line(/^restoring|^vault-snapshotd: /)).toMatch(/might be outdated: skipped a destination: far: /);
+    expect(await sidecar.line(/^restoring|^vault-snapshotd: /)).toMatch(
+      /might be outdated: skipped a destination: far: /,
+    );
     isReachable = true;
     await sidecar.line(/^restored/);
     expect(await secretOf(node)).toBe('latest');
@@ -315,14 +317,17 @@ itConcurrent(
   },
 );
 
-itConcurrent('lets you choose an upload that the loss of the cluster has left without a manifest', async () => {
-  const node = await startNode('new');
-  const destinations = { aws_storage: bucketSettings(s3, 'interrupted') };
-  const startBootstrap = await prepareSidecar(node.address, [node.address], destinations);
-  expect(await startBootstrap().line(/^restoring|^fix: /)).toContain(`--snapshot ${latestName}`);
-  expect((await chooseSnapshot(startBootstrap, latestName)).code).toBe(0);
-  expect(await secretOf(node)).toBe('latest');
-});
+itConcurrent(
+  'lets you choose an upload that the loss of the cluster has left without a manifest',
+  async () => {
+    const node = await startNode('new');
+    const destinations = { aws_storage: bucketSettings(s3, 'interrupted') };
+    const startBootstrap = await prepareSidecar(node.address, [node.address], destinations);
+    expect(await startBootstrap().line(/^restoring|^fix: /)).toContain(`--snapshot ${latestName}`);
+    expect((await chooseSnapshot(startBootstrap, latestName)).code).toBe(0);
+    expect(await secretOf(node)).toBe('latest');
+  },
+);
 
 itConcurrent('keeps the unseal keys that you enter after you have chosen a snapshot manually', async () => {
   const [source, node] = await Promise.all([vaultForTest({ shares: 3, threshold: 2 }), emptyVaultForTest()]);

@@ -291,7 +291,9 @@ describe('a transit key that was created again', () => {
     expect(await recover(fixture, `${mount}/keys/orders`)).toMatchObject({ code: 5, problems });
     const output = await recover(fixture, `${mount}/keys/`);
     expect(output).toMatchObject({ code: 5, problems });
-    expect(resultsOf(await runSuggested(fixture, output))).toEqual([[`${mount}/keys/orders-old`, 'recovered']]);
+    expect(resultsOf(await runSuggested(fixture, output))).toEqual([
+      [`${mount}/keys/orders-old`, 'recovered'],
+    ]);
     expect(await hmacOf('orders-old')).toEqual(originalHmac);
   });
 });

@@ -5,7 +5,12 @@ import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { fieldOf } from '../../../../src/base/fields.ts';
-import { clusterNameOf, createRecoveryFixture, runRestore, runSuggested } from '../../../support/fixtures/recovery-fixture.ts';
+import {
+  clusterNameOf,
+  createRecoveryFixture,
+  runRestore,
+  runSuggested,
+} from '../../../support/fixtures/recovery-fixture.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
@@ -35,8 +40,11 @@ async function createFixture(type: 'kv-v2' | 'kv' | 'transit' = 'kv-v2', setting
     mount,
     host,
     put: (name: string, value: string, engine = mount) =>
-      isVersioned ? node.write(`${engine}/data/${name}`, { data: { value } }) : node.write(`${engine}/${name}`, { value }),
-    erase: (name: string, engine = mount) => send('DELETE', `${engine}/${isVersioned ? 'metadata/' : ''}${name}`),
+      isVersioned
+        ? node.write(`${engine}/data/${name}`, { data: { value } })
+        : node.write(`${engine}/${name}`, { value }),
+    erase: (name: string, engine = mount) =>
+      send('DELETE', `${engine}/${isVersioned ? 'metadata/' : ''}${name}`),
     async served(name: string, engine = mount) {
       const { data } = (await send('GET', `${engine}/${isVersioned ? 'data/' : ''}${name}`)).json;
       return fieldOf(isVersioned ? fieldOf(data, 'data') : data, 'value');
@@ -48,7 +56,9 @@ async function createFixture(type: 'kv-v2' | 'kv' | 'transit' = 'kv-v2', setting
 
 async function moveEngine(from: string, to: string): Promise<void> {
   const id = fieldOf((await node.write('sys/remount', { from, to })).data, 'migration_id');
-  await node.until('the move', async () => (await send('GET', `sys/remount/status/${id}`)).text.includes('success'));
+  await node.until('the move', async () =>
+    (await send('GET', `sys/remount/status/${id}`)).text.includes('success'),
+  );
 }
 
 describe('a destroyed version', () => {
@@ -64,12 +74,16 @@ describe('a destroyed version', () => {
     const result = await recover(`${mount}/db`);
 
     expect(await served('db')).toBe('new');
-    for (const output of [plan, result]) expect(output).toMatchObject({ code: 0, rows: [{ version: 2, written }] });
+    for (const output of [plan, result])
+      expect(output).toMatchObject({ code: 0, rows: [{ version: 2, written }] });
     expect(await recover(`${mount}/db`)).toMatchObject({ code: 0, rows: [{ result: 'skipped' }] });
     expect((await send('GET', `${mount}/metadata/db`)).json.data).toMatchObject({ current_version: 3 });
   });
 
-  it.each(['Vault', 'a snapshot'])('that only %s knows of is not replaced by the previous one without a choice', async (witness) => {
+  it.each([
+    'Vault',
+    'a snapshot',
+  ])('that only %s knows of is not replaced by the previous one without a choice', async (witness) => {
     const { mount, host, put, erase, served, recover } = await createFixture();
     await put('db', 'old');
     if (witness === 'Vault') await host.take();
@@ -176,7 +190,10 @@ it('does not take a snapshot that is stored during the command for one on anothe
     if (exchange.path === `/v1/${canary}-latest`) await host.take();
     await passThrough(exchange);
   });
-  const { mount, host, put, erase, served, recover } = await createFixture('kv', { canary, addr: proxy.address });
+  const { mount, host, put, erase, served, recover } = await createFixture('kv', {
+    canary,
+    addr: proxy.address,
+  });
   await put('db', 'new');
   await host.take();
   await erase('db');
@@ -202,7 +219,11 @@ describe('a folder', () => {
     { type: 'kv-v2', hasLaterSnapshot: true, secondCode: 0 },
     { type: 'kv', hasLaterSnapshot: false, secondCode: 5 },
     { type: 'kv', hasLaterSnapshot: true, secondCode: 5 },
-  ] as const)('only gets its earlier deletions back in a second run by choice: %j', async ({ type, hasLaterSnapshot, secondCode }) => {
+  ] as const)('only gets its earlier deletions back in a second run by choice: %j', async ({
+    type,
+    hasLaterSnapshot,
+    secondCode,
+  }) => {
     const { mount, host, put, erase, served, recover, recoverInTerminal } = await createFixture(type);
     for (const name of ['retired', 'db']) await put(name, 'value');
     for (const name of ['retired', 'db']) {
@@ -259,7 +280,10 @@ describe('an engine that was moved', () => {
 });
 
 describe('a transit key', () => {
-  it.each([false, true])('that was trimmed decrypts old data under another name, with a later snapshot: %s', async (hasLaterSnapshot) => {
+  it.each([
+    false,
+    true,
+  ])('that was trimmed decrypts old data under another name, with a later snapshot: %s', async (hasLaterSnapshot) => {
     const { mount, host, recover } = await createFixture('transit');
     const key = `${mount}/keys/orders`;
     await node.write(key);
@@ -272,7 +296,10 @@ describe('a transit key', () => {
 
     const refused = await recover(key);
 
-    const problem = { message: expect.stringContaining('trimmed'), fix: expect.stringContaining(`--to ${key}-old`) };
+    const problem = {
+      message: expect.stringContaining('trimmed'),
+      fix: expect.stringContaining(`--to ${key}-old`),
+    };
     expect(refused).toMatchObject({ code: 5, problems: [problem] });
     await (hasLaterSnapshot ? runSuggested(host, refused) : recover(key, '--to', `${key}-old`));
     expect((await node.write(`${mount}/decrypt/orders-old`, encrypted)).data).toEqual({ plaintext: 'YQ==' });

@@ -84,14 +84,16 @@ async function checkCommand(
   expect(await cluster.readServed(), `${context}what Vault serves`).toEqual(servedBy(model));
 
   if (outcome === 'refused' || canUndelete) {
-    expect(output.problems.map(({ code }) => code), context).toContain('refused');
+    expect(
+      output.problems.map(({ code }) => code),
+      context,
+    ).toContain('refused');
     expect(output.code, context).not.toBe(0);
   }
   if (outcome === 'not found') expect(output.code, context).not.toBe(0);
   else if (outcome !== 'nothing to do, with faults')
     expect(output.code, context).toBe(outcome === 'refused' || canUndelete ? EXIT_REFUSED : 0);
-  if (canUndelete)
-    expect(output.problems.map(({ fix }) => fix).join(), context).toContain('kv undelete');
+  if (canUndelete) expect(output.problems.map(({ fix }) => fix).join(), context).toContain('kv undelete');
   // An engine is reported in a single row, which has no version.
   if (model.history.kvVersion === 2 && model.history.goal !== 'engine')
     for (const [name, { number }] of writes)
@@ -128,6 +130,6 @@ async function checkPrintedCommand(
 
   const index = cluster.snapshots.findIndex(({ name }) => name === args.at(-1));
   const prediction = predictChosen(model, model.snapshots[index]!);
-  expect(prediction.outcome, context).not.toBe('not found');
+  expect(prediction.outcome, context).toBe('recovered');
   await checkCommand(model, cluster, args, prediction);
 }

@@ -70,7 +70,8 @@ export class Model {
   isUsable(snapshot: ModelSnapshot): boolean {
     const older = this.snapshots.slice(0, snapshot.index);
     for (const [destination, state] of snapshot.copies)
-      if (state === 'manifest deleted' && !older.some((other) => hasFileAndManifest(other, destination))) return true;
+      if (state === 'manifest deleted' && !older.some((other) => hasFileAndManifest(other, destination)))
+        return true;
     return isIntact(snapshot);
   }
 
@@ -191,7 +192,9 @@ export class Model {
 const isIntact = ({ copies }: ModelSnapshot) => [...copies.values()].includes('intact');
 
 function hasFileAndManifest({ copies }: ModelSnapshot, destination: number): boolean {
-  return !['deleted', 'deleted with manifest', 'manifest deleted', undefined].includes(copies.get(destination));
+  return !['deleted', 'deleted with manifest', 'manifest deleted', undefined].includes(
+    copies.get(destination),
+  );
 }
 
 export function countBack<Item>(items: readonly Item[], back: number): Item | undefined {

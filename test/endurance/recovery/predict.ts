@@ -36,7 +36,10 @@ export function predict(model: Model): Prediction {
   const prediction = predictFrom(model, { snapshots: usableSnapshots(model).toReversed(), flag });
   const { outcome, source } = prediction;
   const newer = visibleSnapshots(model).slice(source ? source.index + 1 : 0);
-  if (model.isCatalogReadable && newer.every((snapshot) => model.isUsable(snapshot))) return prediction;
+  const isRollback = ['restore', 'bootstrap'].includes(model.history.goal);
+  const hidesNothing = (snapshot: ModelSnapshot) =>
+    model.isUsable(snapshot) || (isRollback && snapshot.restored === source && isOnlyFileDamaged(snapshot));
+  if (model.isCatalogReadable && newer.every(hidesNothing)) return prediction;
 
   if (outcome === 'recovered') return { outcome: 'refused' };
   if (outcome === 'nothing to do') return { ...prediction, outcome: 'nothing to do, with faults' };
@@ -56,6 +59,13 @@ function visibleSnapshots({ history: { before }, snapshots }: Model): readonly M
 
 function usableSnapshots(model: Model): readonly ModelSnapshot[] {
   return visibleSnapshots(model).filter((snapshot) => model.isUsable(snapshot));
+}
+
+/** The manifest of such a safety snapshot still shows which snapshot the operator has preferred to it. */
+function isOnlyFileDamaged({ copies }: ModelSnapshot): boolean {
+  return [...copies.values()].some((state) =>
+    ['flipped byte', 'truncated', 'replaced by older'].includes(state),
+  );
 }
 
 function predictFrom(model: Model, view: View): Prediction {
@@ -110,11 +120,13 @@ function predictFolder(model: Model, { snapshots }: View, folder: string): Predi
 
     // KV version 1 does not show whether the survivors are from an earlier recovery.
     if (model.history.kvVersion === 1 && survivors.length > 0) return { outcome: 'refused' };
-    if (survivors.some(({ seen, live }) => wasCreatedAgain(seen, live))) return { outcome: 'earlier loss', canUndelete };
-    if (missing.some(([name, { value }]) => value < lastSeenValue(model, snapshots, name))) return { outcome: 'refused' };
+    if (survivors.some(({ seen, live }) => wasCreatedAgain(seen, live)))
+      return { outcome: 'earlier loss', canUndelete };
+    if (missing.some(([name, { value }]) => value < lastSeenValue(model, snapshots, name)))
+      return { outcome: 'refused' };
     return { outcome: 'recovered', source, writes: new Map(missing), canUndelete };
   }
-  return { outcome: survivors.length > 0 ? 'nothing to do' : 'not found', canUndelete };
+  return { outcome: 'nothing to do', canUndelete };
 }
 
 function wasCreatedAgain(seen: Version, live: Version): boolean {
@@ -124,15 +136,18 @@ function wasCreatedAgain(seen: Version, live: Version): boolean {
 /** A disabled engine is like a folder that has lost everything, but it also comes back if it was always empty. */
 function predictEngine(model: Model, view: View): Prediction {
   const prediction = predictFolder(model, view, '');
+  if (prediction.outcome !== 'nothing to do') return prediction;
   const hasExisted = view.snapshots.some((snapshot) => engineIn(snapshot, model));
-  return prediction.outcome === 'not found' && hasExisted ? { outcome: 'recovered' } : prediction;
+  return { outcome: hasExisted ? 'recovered' : 'not found' };
 }
 
 /** A safety snapshot has a state that the operator has rejected, so it is only restored by its name. */
 function predictRollback({ snapshots, flag }: View): Prediction {
   const source = snapshots.find(({ restored }) => !restored || flag === '--snapshot');
   if (!source) return { outcome: 'not found' };
-  const wasAnotherChosen = snapshots.some(({ index, restored }) => index > source.index && restored !== source);
+  const wasAnotherChosen = snapshots.some(
+    ({ index, restored }) => index > source.index && restored !== source,
+  );
   return { outcome: wasAnotherChosen ? 'refused' : 'recovered', source };
 }
 
@@ -142,7 +157,9 @@ function liveVersion({ engine }: Model, name: string): Version | undefined {
 
 /** Returns the current value in the latest snapshot that knows the secret, even if it is destroyed there. */
 function lastSeenValue(model: Model, snapshots: readonly ModelSnapshot[], name: string): number {
-  const [latest] = snapshots.flatMap((snapshot) => engineIn(snapshot, model)?.secrets.get(name)?.at(-1) ?? []);
+  const [latest] = snapshots.flatMap(
+    (snapshot) => engineIn(snapshot, model)?.secrets.get(name)?.at(-1) ?? [],
+  );
   return latest?.value ?? 0;
 }
 

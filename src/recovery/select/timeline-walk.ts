@@ -183,7 +183,7 @@ export class TimelineWalk {
     const { confirm, print } = recovery;
     const { purpose } = this.request;
     const { name, takenAt } = snapshot;
-    const gaps = [...(await this.findGaps(recovery, snapshot)), ...(item?.gaps ?? [])];
+    const gaps = [...new Set([...(await this.findGaps(recovery, snapshot)), ...(item?.gaps ?? [])])];
     const isNamed = Boolean(this.request.snapshot);
     const decision = decide(gaps, { purpose, isNamed, canAsk: confirm !== undefined });
     const describe = ({ error }: Gap) => `${name}: might be outdated: ${error.message}`;

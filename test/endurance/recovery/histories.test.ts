@@ -71,6 +71,12 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
     outcome: 'recovered',
     values: [1],
   },
+  'refuses to recover an engine as empty if a damaged snapshot might have its secrets': {
+    goal: 'engine',
+    steps: [write, snapshot, remove, snapshot, { kind: 'disable' }, damagePrevious],
+    outcome: 'refused',
+    values: [],
+  },
   'leaves out a secret that was deleted before the rest of its folder': {
     goal: 'folder',
     steps: [write, { ...write, name: SIBLING }, snapshot, { ...remove, name: SIBLING }, snapshot, remove],

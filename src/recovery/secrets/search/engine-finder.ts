@@ -64,6 +64,8 @@ export class EngineFinder implements Finder {
     );
 
     const gaps = items.flatMap(([fullPath, secret]) => findNewerVersion(this.#context, fullPath, secret));
+    // An empty engine is only the result because no older snapshot had more, so each skipped one matters.
+    if (items.length === 0 && !needsSysRaw({ mount })) gaps.push(...sources.walk.listSkipped());
     const refusal = await sources.confirmSource(recovery, live, snapshot, { path, gaps });
     if (refusal) return [{ path, state: 'missing', takenAt, refusal }];
     const { product } = await live.server.describe();

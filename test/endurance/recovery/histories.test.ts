@@ -77,6 +77,12 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
     outcome: 'refused',
     values: [],
   },
+  'prints a command that works for an engine that was moved and then disabled': {
+    goal: 'engine',
+    steps: [write, snapshot, { kind: 'move' }, write, destroy, snapshot, { kind: 'disable' }],
+    outcome: 'refused',
+    values: [],
+  },
   'leaves out a secret that was deleted before the rest of its folder': {
     goal: 'folder',
     steps: [write, { ...write, name: SIBLING }, snapshot, { ...remove, name: SIBLING }, snapshot, remove],

@@ -1,4 +1,4 @@
-// Says which tests run at which level. test/README.md explains the three levels. Paths start at the root of
+// Says which tests run at which level. CONTRIBUTING.md explains the three levels. Paths start at the root of
 // the repository.
 
 /** `npm test` runs these folders, without their `*.slow.test.ts` and `*.nightly.test.ts` files. */
@@ -22,6 +22,7 @@ export const CI_VAULT_TESTS = [
   'test/journeys/*.test.ts',
   'test/integration/vault/real.test.ts',
   'test/e2e/recovery/secrets/recover.test.ts',
+  'test/e2e/recovery/secrets/right-data.test.ts',
   'test/e2e/recovery/restore/restore.test.ts',
   'test/e2e/recovery/bootstrap/bootstrap.test.ts',
   'test/e2e/recovery/drill/drill.test.ts',
@@ -33,6 +34,7 @@ export const CI_VAULT_TESTS = [
 export const FULL_VAULT_TESTS = [
   'test/journeys/',
   'test/e2e/',
+  'test/integration/vault/real',
   'test/system/docs/',
   'test/system/disks/',
   'test/system/systemd/',

@@ -57,7 +57,7 @@ export async function run(context: CommandContext): Promise<Result> {
 async function confirmAndMakeKit(recovery: Recovery, context: CommandContext) {
   // Any existing kit is ignored, so that the snapshot is opened with its KMS.
   const withoutKits = { ...recovery, unseal: { ...recovery.unseal, kits: [] } };
-  return await withSnapshot(withoutKits, { ...context.flags, purpose: 'recover' }, async (verified) => {
+  return await withSnapshot(withoutKits, { ...context.flags, purpose: 'use data' }, async (verified) => {
     await confirmKit(verified, recovery.loaded.name, context);
     if (recovery.askForKeys) await checkIsolatedServer(withoutKits, verified);
     writeAuditLog(`creates an emergency kit from ${verified.name}`, context.host);

@@ -14,7 +14,7 @@ export async function run(context: CommandContext): Promise<number> {
   const { args: command, flags, host } = context;
   const loaded = await loadSingleCluster(context);
   return await withRecovery(loaded, context, 'ask', (recovery) =>
-    withSnapshot(recovery, { ...flags, purpose: 'recover' }, async (verified) => {
+    withSnapshot(recovery, { ...flags, purpose: 'use data' }, async (verified) => {
       requirePrograms(recovery, command);
       if (recovery.askForKeys) await checkIsolatedServer(recovery, verified);
       const purpose = command[0] === undefined ? 'a shell' : `the command ${command[0]}`;

@@ -115,7 +115,7 @@ export async function restoreSelected(job: BootstrapJob): Promise<BootstrapResul
 
 function purposeOf({ dryRun, sidecar }: BootstrapOptions): Purpose {
   if (dryRun) return 'dry run';
-  return sidecar ? 'pod bootstrap' : 'recover';
+  return sidecar ? 'pod bootstrap' : 'use data';
 }
 
 /**

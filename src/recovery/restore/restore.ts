@@ -176,7 +176,7 @@ async function withRestoreJob(
     const recovery = { ...offline, live, unseal: { ...offline.unseal, kits: [] } };
     return await withSnapshot(
       recovery,
-      { ...request.options, purpose: request.options.dryRun ? 'dry run' : 'recover' },
+      { ...request.options, purpose: request.options.dryRun ? 'dry run' : 'use data' },
       async (snapshot) => {
         const target = await inspectTarget(server, token, recovery);
         return await work({ ...request, recovery, snapshot, target });

@@ -19,6 +19,7 @@ import { hasCode, SnapshotError } from '../../errors.ts';
 import type { Spool } from '../../snapshot/spool.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import type { Candidate } from './candidates.ts';
+import { findDeletionWarning } from './deletion-warning.ts';
 import { fetchCandidate, type Snapshot } from './read-snapshot.ts';
 import { limitGaps, type SnapshotRequest, TimelineWalk } from './timeline-walk.ts';
 import { findSignOfClone, findSignOfReplay } from './warning-signs.ts';
@@ -34,15 +35,18 @@ export async function withSnapshot<Result>(
 ): Promise<Result> {
   const walk = await TimelineWalk.start(recovery, request, 'whole snapshot');
   return await withLatestIntact(recovery, walk, async (snapshot) => {
-    const refusal = request.purpose === 'inspect' ? undefined : await walk.confirm(recovery, snapshot);
-    if (refusal) throw refusal;
-    return await work(snapshot);
+    const refusal = request.purpose === 'inspect' ? undefined : await walk.findRefusal(recovery, snapshot);
+    if (!refusal) return await work(snapshot);
+    // The command in the refusal names the snapshot, so it will not get this warning.
+    const warning = await findDeletionWarning(snapshot, request, recovery.signal);
+    if (warning) recovery.print(`${warning.message}: ${warning.fix}`);
+    throw refusal;
   });
 }
 
 /**
  * Passes the latest snapshot that can be read to `work`, even if newer ones were skipped. So `work` must call
- * `walk.confirm` before it uses any data.
+ * `walk.findRefusal` before it uses any data.
  */
 export async function withLatestIntact<Result>(
   recovery: Recovery,
@@ -87,7 +91,7 @@ async function removeSpool({ print }: Recovery, spool: Spool | undefined): Promi
 
 /**
  * Throws if the snapshot might be an old one under a new name, unless the operator accepts it or only inspects
- * it. A snapshot is trusted if the operator has named it, or if its destination requires signatures.
+ * it. A signed snapshot needs no check, and a named one only gets a warning if its checksums are forged.
  */
 export async function confirmNotReplayed(
   recovery: Recovery,
@@ -97,7 +101,8 @@ export async function confirmNotReplayed(
   const { name, manifest, destination } = snapshot;
   if (destination?.signatures && !manifest)
     recovery.print(`${name}: is not signed, so it might have been replaced`);
-  if (request.snapshot !== undefined || destination?.signatures) return { ...snapshot, forgeryCheck: 'skip' };
+  if (destination?.signatures) return { ...snapshot, forgeryCheck: 'skip' };
+  if (request.snapshot) return { ...snapshot, forgeryCheck: 'warn' };
 
   const forgeryCheck = request.purpose === 'inspect' ? 'warn' : 'ask';
   const doubt = findSignOfReplay(snapshot, timeline.listed);
@@ -114,10 +119,10 @@ async function confirmNotFromClone(
 ): Promise<void> {
   const sign = snapshot.doubt ? undefined : findSignOfClone(snapshot, timeline.listed);
   if (sign === undefined) return;
-  const isWriting = request.purpose === 'recover' || request.purpose === 'pod bootstrap';
+  const usesData = request.purpose === 'use data' || request.purpose === 'pod bootstrap';
   // A cluster that is lost again soon after a bootstrap has the same sign, and must still come back unattended.
-  const isUnattendedBootstrap = !recovery.live && !recovery.confirm && timeline.seesAllSnapshots;
-  if (isWriting && !isUnattendedBootstrap) await confirmOrThrow(recovery, sign, `Use ${snapshot.name}?`);
+  const hasNoWayToCheck = !recovery.live && !recovery.confirm && timeline.seesAllSnapshots;
+  if (usesData && !hasNoWayToCheck) await confirmOrThrow(recovery, sign, `Use ${snapshot.name}?`);
   else recovery.print(sign.message);
 }
 

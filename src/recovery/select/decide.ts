@@ -7,11 +7,11 @@ import type { SnapshotError } from '../../errors.ts';
  * What a command does with the snapshot:
  *
  * - `inspect`: it only reports on it, like `drill` and `diff`.
- * - `dry run`: it shows what `recover` would do.
- * - `recover`: it hands the data to Vault or to the operator.
+ * - `dry run`: it shows what it would write.
+ * - `use data`: it hands the data to Vault or to the operator, like `restore`, `recover` and `shell`.
  * - `pod bootstrap`: it bootstraps a cluster when a pod starts, and nobody supervises that.
  */
-export type Purpose = 'inspect' | 'dry run' | 'recover' | 'pod bootstrap';
+export type Purpose = 'inspect' | 'dry run' | 'use data' | 'pod bootstrap';
 
 /** A reason why there is, or might be, newer data than that in a snapshot. */
 export interface Gap {
@@ -56,13 +56,17 @@ export type Decision = { readonly action: 'use' } | { readonly action: 'ask' | '
 export function decide(gaps: readonly Gap[], circumstances: Circumstances): Decision {
   const { purpose, isNamed, canAsk } = circumstances;
   if (isNamed || purpose === 'inspect' || purpose === 'dry run') return { action: 'use' };
-  const gap = gaps.find(({ kind }) => needsChoice(kind, circumstances));
+  const gap = gaps.filter(mightHideData).find(({ kind }) => needsChoice(kind, circumstances));
   if (gap === undefined) return { action: 'use' };
   return { action: canAsk ? 'ask' : 'refuse', gap };
 }
 
+/** Another cluster's snapshot is worth a message, but has none of this cluster's data. */
+export function mightHideData({ kind }: Gap): boolean {
+  return kind !== 'other cluster';
+}
+
 function needsChoice(kind: GapKind, { purpose, canAsk }: Circumstances): boolean {
-  if (kind === 'other cluster') return false;
   // While a cluster is down, its latest snapshot gets old anyway. But a person might notice a wrong bucket.
   if (kind === 'overdue') return canAsk;
   if (kind === 'damaged') return purpose !== 'pod bootstrap';

@@ -12,7 +12,7 @@ import type { Snapshot } from './read-snapshot.ts';
 
 /**
  * Returns a warning if the snapshot was chosen by default, and is from after a mass deletion that nobody has
- * accepted. An unreadable catalog causes no error, because it must not prevent a recovery.
+ * accepted. An unreadable catalog causes no error, because the timeline already reports it.
  */
 export async function findDeletionWarning(
   { name, destination }: Snapshot,

@@ -14,7 +14,7 @@ import { snapshotNameOf, takenAt } from '../../snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import { findNamed, openArchiveFile, type SnapshotSelector } from './candidates.ts';
-import type { Gap } from './decide.ts';
+import { type Gap, mightHideData } from './decide.ts';
 import { readAnnouncedSnapshot } from './live-canary.ts';
 import {
   describeCopies,
@@ -127,7 +127,7 @@ async function listTimeline(recovery: Recovery, before: Date | undefined, limit:
 
 /** Asks all destinations at once. One that fails is a blind spot, unless it is declared to deny reading. */
 async function askDestinations<Result>(
-  { destinations, signal }: Recovery,
+  { destinations, print, signal }: Recovery,
   ask: (destination: Destination) => Promise<Result>,
 ) {
   const results: Result[] = [];
@@ -140,11 +140,9 @@ async function askDestinations<Result>(
     }
     const error = toExpectedError(outcome.reason, signal);
     errors.push(error);
-    if (destinations[index]?.isWriteOnly && error.code === 'storage_denied') continue;
-    blindSpots.push({
-      kind: 'unreadable',
-      error: error.reworded({ message: `skipped a destination: ${error.message}` }),
-    });
+    const skipped = error.reworded({ message: `skipped a destination: ${error.message}` });
+    if (destinations[index]?.isWriteOnly && error.code === 'storage_denied') print(skipped.message);
+    else blindSpots.push({ kind: 'unreadable', error: skipped });
   }
   return { results, errors, blindSpots };
 }
@@ -188,9 +186,10 @@ async function listRecent(
   if (hasUsable && coversWeek && !wantsAll) return listing;
 
   const older = await listRecent(destination, { clusterId, before: rest, limit: 4 * limit }, end, signal);
-  // Keep only the first few snapshots that are not verified, so that a million of them cannot fill the
-  // memory.
-  const kept = snapshots.filter(({ state }, index) => state === 'verified' || index < FIRST_PAGE_SIZE);
+  // Of the largest pages, keep only the first few snapshots that are not verified, so that a million of them
+  // cannot fill the memory.
+  const maxUnverified = limit < MAX_SNAPSHOTS ? limit : FIRST_PAGE_SIZE;
+  const kept = snapshots.filter(({ state }, index) => state === 'verified' || index < maxUnverified);
   // A snapshot without a time in its name appears on every page. Remove such snapshots from the later pages,
   // so that they are not listed twice.
   const dated = older.snapshots.filter(({ name }) => takenAt(name));
@@ -208,7 +207,11 @@ async function tryReadCatalog(
   );
   const catalog = reading.result === 'read' ? reading.catalog : undefined;
   const subject = destination.storage.name;
-  const [rejected] = destination.rejectedCatalogs.values();
+  // A bucket that archives every new object never has a readable catalog.
+  if (reading.result === 'unreadable' && reading.error.code === 'object_cold') return { catalog };
+  // A forged revision no longer matters once the daemon has stored a real one after it.
+  const [lastStored] = listing.catalogs.toSorted((a, b) => Date.parse(b.storedAt) - Date.parse(a.storedAt));
+  const rejected = lastStored && destination.rejectedCatalogs.get(lastStored.version);
   const reason = reading.result === 'unreadable' ? formatMessage(reading.error, subject) : rejected?.message;
   if (reason === undefined) return { catalog };
 
@@ -265,11 +268,11 @@ function findOverdue(
   entries: readonly TimelineEntry[],
   now: Date,
 ): SnapshotError | undefined {
-  const latest = entries.find(({ gaps }) => !gaps.some(({ kind }) => kind === 'other cluster'))?.takenAt;
+  const latest = entries.find(({ gaps }) => gaps.every(mightHideData))?.takenAt;
   if (!latest || latest <= UNKNOWN_TIME || isOnSchedule(recovery, latest, now)) return undefined;
   const age = formatDuration(now.getTime() - latest.getTime());
   const fact = `the latest snapshot here is ${age} old, but another node or destination might have a newer one`;
-  return new SnapshotError('refused', fact, { advice: 'run this there' });
+  return new SnapshotError('refused', fact, { advice: 'run this on the most recent leader, with all its destinations' });
 }
 
 /**

@@ -3,7 +3,7 @@ import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
 import type { Candidate, SnapshotSelector } from './candidates.ts';
-import { decide, type Gap, type Purpose } from './decide.ts';
+import { decide, type Gap, mightHideData, type Purpose } from './decide.ts';
 import { explainFault, type Snapshot } from './read-snapshot.ts';
 import { readTimeline } from './read-timeline.ts';
 import { listClusterIds, type Timeline, type TimelineEntry } from './timeline.ts';
@@ -31,7 +31,7 @@ const MAX_CONSECUTIVE_FAILURES = 3;
 
 /**
  * Goes back through the timeline, and remembers every snapshot that it had to skip. Before a command uses the
- * data of a snapshot, it must call `confirm`.
+ * data of a snapshot, it must call `findRefusal`.
  */
 export class TimelineWalk {
   readonly request: SnapshotRequest;
@@ -109,7 +109,7 @@ export class TimelineWalk {
       if (entry === undefined) break;
       if (before && entry.takenAt >= before) continue;
 
-      const isDiscarded = entry.replacedBy !== undefined && this.#scope === 'whole snapshot';
+      const isDiscarded = entry.safetySnapshot !== undefined && this.#scope === 'whole snapshot';
       if (entry.candidates.length > 0 && !isDiscarded) {
         printSkipped(recovery, unprinted.splice(0));
         yield entry;
@@ -132,7 +132,7 @@ export class TimelineWalk {
       try {
         return { result: await read(candidate) };
       } catch (error) {
-        // These are no faults of a copy: this host has no room, or the caller has to make an emergency kit first.
+        // The copy is not the cause: this host has no room, or the caller has to make an emergency kit first.
         if (hasCode(error, 'spool_failed', 'not_opened')) throw error;
         const fault = explainFault(toExpectedError(error, signal), candidate);
         this.request.onFault?.(candidate, fault);
@@ -146,10 +146,10 @@ export class TimelineWalk {
   /** Returns why the snapshots after this one were skipped. Without a snapshot, that is all skipped ones. */
   listSkipped(snapshot?: Pick<Snapshot, 'name' | 'takenAt'>): readonly Gap[] {
     const gaps: Gap[] = [];
-    for (const [{ takenAt, replacedBy }, reasons] of this.#skipped) {
+    for (const [{ takenAt, safetySnapshot }, reasons] of this.#skipped) {
       if (snapshot && takenAt <= snapshot.takenAt) continue;
       // With an earlier restore, the operator has already chosen this snapshot over that safety snapshot.
-      if (snapshot && this.#scope === 'whole snapshot' && replacedBy?.includes(snapshot.name)) continue;
+      if (snapshot && this.#scope === 'whole snapshot' && safetySnapshot?.replacedBy.includes(snapshot.name)) continue;
       gaps.push(...reasons);
     }
     return gaps;
@@ -168,14 +168,14 @@ export class TimelineWalk {
       ...this.#timeline.blindSpots,
       this.#unseenLeaders.get(sinceMs),
     ];
-    return gaps.filter((gap) => gap !== undefined);
+    return gaps.filter((gap) => gap !== undefined).filter(mightHideData);
   }
 
   /**
    * Decides whether the data of this snapshot can be used, and asks the operator if necessary. Returns the
    * refusal if it cannot. A search passes the path that it wants to recover, and the gaps that it has found itself.
    */
-  async confirm(
+  async findRefusal(
     recovery: Recovery,
     snapshot: Snapshot,
     item?: { readonly path: string; readonly gaps: readonly Gap[] },
@@ -193,15 +193,17 @@ export class TimelineWalk {
       return undefined;
     }
 
+    // The suggested command overrides all gaps, so show them all.
+    if (decision.action === 'refuse' && warnings.length > 1) for (const warning of warnings) print(warning);
     const objection = warnings.join('\n');
     if (decision.action === 'ask' && !this.#answers.has(objection)) {
       for (const warning of warnings) print(warning);
-      print(`fix: ${adviseOn(decision.gap)}`);
+      print(`fix: ${adviseOnGap(decision.gap)}`);
       this.#answers.set(objection, await confirm!(`Use ${name} anyway?`));
     }
     if (this.#answers.get(objection)) return undefined;
     const command = recovery.formatCommand(name, item?.path);
-    const advice = `${adviseOn(decision.gap)}. To use the data from ${formatTime(takenAt)} anyway, run: ${command}`;
+    const advice = `${adviseOnGap(decision.gap)}. To use the data from ${formatTime(takenAt)} anyway, run: ${command}`;
     return new SnapshotError('refused', describe(decision.gap), { advice });
   }
 }
@@ -248,6 +250,6 @@ export function limitGaps(gaps: readonly Gap[]): readonly Gap[] {
   return gaps.toSorted((a, b) => isUpload(a) - isUpload(b)).slice(0, MAX_SKIPPED);
 }
 
-function adviseOn({ error }: Gap): string {
+export function adviseOnGap({ error }: Gap): string {
   return isDamage(error) ? 'look for an intact copy of the newer snapshot' : error.advice;
 }

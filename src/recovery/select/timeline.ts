@@ -37,8 +37,8 @@ export interface TimelineEntry {
   readonly candidates: readonly Candidate[];
   /** What is wrong with each of the other copies. */
   readonly gaps: readonly Gap[];
-  /** This is only set for a safety snapshot, and names the snapshot that its restore was about to apply. */
-  readonly replacedBy?: readonly string[] | undefined;
+  /** This is only set for a safety snapshot. `replacedBy` names the snapshot that its restore was about to apply. */
+  readonly safetySnapshot?: { readonly replacedBy: readonly string[] } | undefined;
 }
 
 /** A snapshot with a static name and no manifest gets this time, so that it comes last. */
@@ -78,13 +78,13 @@ export function describeCopies(
     const isFromEarlierTool = index > oldestWithManifest && !destination.signatures;
     const isUsable =
       (snapshot.state === 'verified' || isFromEarlierTool) && !isInFuture(snapshot, context.now);
-    const replacedBy = isSafetySnapshot(snapshot) ? (snapshot.manifest?.keep?.also ?? []) : undefined;
+    const safetySnapshot = isSafetySnapshot(snapshot) ? { replacedBy: snapshot.manifest?.keep?.also ?? [] } : undefined;
     if (!isUsable) {
       const gaps = [explainUnusable(destination, snapshot, context)];
-      return { takenAt: new Date(snapshot.taken_at), candidates: [], gaps, replacedBy };
+      return { takenAt: new Date(snapshot.taken_at), candidates: [], gaps, safetySnapshot };
     }
     const candidate = toCandidate(destination, snapshot);
-    return { takenAt: candidate.takenAt ?? UNKNOWN_TIME, candidates: [candidate], gaps: [], replacedBy };
+    return { takenAt: candidate.takenAt ?? UNKNOWN_TIME, candidates: [candidate], gaps: [], safetySnapshot };
   });
 
   const advice = 'look for another copy. For a bucket with versioning, run "vault-snapshotd list --deleted"';
@@ -96,7 +96,7 @@ export function describeCopies(
 }
 
 function explainUnusable(
-  { storage, signatures }: Destination,
+  { storage }: Destination,
   snapshot: StoredSnapshot,
   { now, clusterId }: TimelineContext,
 ): Gap {
@@ -106,8 +106,8 @@ function explainUnusable(
     error: new SnapshotError(code, fact, { subject: storage.name, path: name, advice }),
   });
   const advice =
-    lacksManifest(snapshot) && !signatures
-      ? `try that snapshot with --snapshot ${name}`
+    lacksManifest(snapshot)
+      ? `find out who has stored it. If it was your daemon, choose it with --snapshot ${name}`
       : "check this host's permissions and trusted keys, and who can write to the destination";
 
   if (isFromOtherCluster(snapshot, clusterId))
@@ -150,7 +150,7 @@ export function mergeCopies(entries: readonly TimelineEntry[]): TimelineEntry[] 
       takenAt: new Date(timeMs),
       candidates: sortTrustedFirst(copies.flatMap(({ candidates }) => candidates)),
       gaps: copies.flatMap(({ gaps }) => gaps),
-      replacedBy: copies.find(({ replacedBy }) => replacedBy)?.replacedBy,
+      safetySnapshot: copies.find(({ safetySnapshot }) => safetySnapshot)?.safetySnapshot,
     });
   return merged.sort((a, b) => b.takenAt.getTime() - a.takenAt.getTime());
 }

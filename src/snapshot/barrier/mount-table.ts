@@ -59,11 +59,16 @@ export interface Mount {
   readonly entry: MountEntry;
 }
 
-/**
- * The latest known path of each mount, by its UUID. If two mounts have had the same path, the one that had it
- * last comes first.
- */
-export type LaterPaths = ReadonlyMap<string, string>;
+/** What has happened to the mounts after a snapshot. Share it between snapshots, and read those latest first. */
+export interface MountHistory {
+  /** The latest known path of each mount, by its UUID. Of two with the same path, the later one comes first. */
+  readonly laterPaths: ReadonlyMap<string, string>;
+  /**
+   * The UUIDs of the mounts that are hidden, because another one was moved to their path. The table adds them.
+   * They stay hidden in older snapshots, whose data would be outdated.
+   */
+  readonly replacedMounts: Set<string>;
+}
 
 /**
  * Matches the key of a table or a seal configuration. Captures the UUID of its namespace, and which table it
@@ -95,10 +100,10 @@ export class MountTable {
   readonly #unparsedTables = new Map<string, Buffer>();
   /** The size of all tables that were added in the current pass over the archive. */
   #totalBytes = 0;
-  readonly #laterPaths: LaterPaths;
+  readonly #history: MountHistory;
 
-  constructor(laterPaths: LaterPaths = new Map()) {
-    this.#laterPaths = laterPaths;
+  constructor(history: MountHistory = { laterPaths: new Map(), replacedMounts: new Set() }) {
+    this.#history = history;
   }
 
   /**
@@ -139,15 +144,17 @@ export class MountTable {
 
   /** If a mount was later moved to the path of another one, this only keeps the one that had the path last. */
   #hideReplacedMounts(): void {
+    const { laterPaths, replacedMounts } = this.#history;
     const mounts = [...this.mounts.values()];
     const moved = mounts.filter(({ path, entry }) => path !== this.pathsByUuid.get(entry.uuid));
     for (const { path } of moved) {
       const rivals = mounts.filter((mount) => mount.path.startsWith(path) || path.startsWith(mount.path));
-      const latest = [...this.#laterPaths.keys()].find((uuid) =>
+      const latest = [...laterPaths.keys()].find((uuid) =>
         rivals.some(({ entry }) => entry.uuid === uuid),
       );
-      for (const { prefix, entry } of rivals) if (entry.uuid !== latest) this.mounts.delete(prefix);
+      for (const { entry } of rivals) if (entry.uuid !== latest) replacedMounts.add(entry.uuid);
     }
+    for (const { prefix, entry } of mounts) if (replacedMounts.has(entry.uuid)) this.mounts.delete(prefix);
   }
 
   /** Ends a pass over the archive. The next pass adds the same tables again, which must not count twice. */
@@ -197,7 +204,7 @@ export class MountTable {
     const isKvV2 = isKv && version === '2';
     if (isKvV2 && typeof storageId !== 'string') throw unknownFormatError(key);
     const kvV2Prefix = isKvV2 ? `${prefix}${storageId}/` : undefined;
-    this.mounts.set(prefix, { path: this.#laterPaths.get(uuid) ?? path, type, kvV2Prefix, prefix, entry });
+    this.mounts.set(prefix, { path: this.#history.laterPaths.get(uuid) ?? path, type, kvV2Prefix, prefix, entry });
   }
 }
 

@@ -17,7 +17,7 @@ import { type OnRecord, readValue } from '../archive/archive-contents.ts';
 import { type Barrier, openBarrier, type SealedArchive, unknownFormatError } from './barrier.ts';
 import { replaceKms, type UnsealKeys } from './emergency-kit.ts';
 import { decodeKvValue, KvMetadata, type SecretVersion } from './kv-records.ts';
-import { type LaterPaths, type Mount, MountTable } from './mount-table.ts';
+import { type MountHistory, type Mount, MountTable } from './mount-table.ts';
 import { findSealedNamespace, formatUnsealCommand } from './sealed-namespaces.ts';
 
 /** A KV secret, a transit key or a policy. */
@@ -61,7 +61,7 @@ export interface SecretReaderOptions {
    */
   readonly engines?: readonly string[];
   /** With this, the secrets of a mount that was moved after the snapshot appear under its new path. */
-  readonly laterPaths?: LaterPaths;
+  readonly mountHistory?: MountHistory;
   /**
    * If this is true, `onRecord` throws `stopped` as soon as all wanted secrets are found, to skip the rest of
    * the archive.
@@ -143,7 +143,7 @@ export class SecretReader {
 
   constructor(options: SecretReaderOptions) {
     this.#options = options;
-    this.#table = new MountTable(options.laterPaths);
+    this.#table = new MountTable(options.mountHistory);
     this.mounts = this.#table.pathsByUuid;
     this.namespaces = this.#table.namespaces;
     for (const path of options.engines ?? []) this.records.set(path, new Map());

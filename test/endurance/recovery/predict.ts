@@ -10,9 +10,7 @@ export type Outcome =
   | 'not found'
   | 'nothing to do'
   /** The usable snapshots have nothing to write, and the command may or may not fail because of the others. */
-  | 'nothing to do, with faults'
-  /** A folder looks as if it was already recovered, so the command only shows how to undo an earlier loss. */
-  | 'earlier loss';
+  | 'nothing to do, with faults';
 
 export interface Prediction {
   readonly outcome: Outcome;
@@ -107,21 +105,21 @@ function predictSecret(model: Model, { snapshots, flag }: View): Prediction {
 /** A folder gets its missing secrets from the latest snapshot that has any of them. */
 function predictFolder(model: Model, { snapshots }: View, folder: string): Prediction {
   /** What the snapshots after the source have in the folder. Vault still knows each of these names. */
-  const survivors: { readonly seen: Version; readonly live: Version }[] = [];
+  const survivors: { readonly seen: Version; readonly live: readonly Version[] }[] = [];
   let canUndelete = false;
   for (const source of snapshots) {
     const secrets = readableIn(source, model).filter(([name]) => name.startsWith(folder));
     canUndelete ||= secrets.some(([name]) => liveVersion(model, name)?.state === 'deleted');
     const missing = secrets.filter(([name]) => !liveVersion(model, name));
     if (missing.length === 0) {
-      survivors.push(...secrets.map(([name, seen]) => ({ seen, live: liveVersion(model, name)! })));
+      survivors.push(...secrets.map(([name, seen]) => ({ seen, live: model.engine!.secrets.get(name)! })));
       continue;
     }
 
     // KV version 1 does not show whether the survivors are from an earlier recovery.
     if (model.history.kvVersion === 1 && survivors.length > 0) return { outcome: 'refused' };
     if (survivors.some(({ seen, live }) => wasCreatedAgain(seen, live)))
-      return { outcome: 'earlier loss', canUndelete };
+      return { outcome: 'refused' };
     if (missing.some(([name, { value }]) => value < lastSeenValue(model, snapshots, name)))
       return { outcome: 'refused' };
     return { outcome: 'recovered', source, writes: new Map(missing), canUndelete };
@@ -129,8 +127,8 @@ function predictFolder(model: Model, { snapshots }: View, folder: string): Predi
   return { outcome: 'nothing to do', canUndelete };
 }
 
-function wasCreatedAgain(seen: Version, live: Version): boolean {
-  return live.state === 'readable' && live.value > seen.value && live.number <= seen.number;
+function wasCreatedAgain(seen: Version, live: readonly Version[]): boolean {
+  return live.at(-1)!.state === 'readable' && live[0]!.value > seen.value;
 }
 
 /** A disabled engine is like a folder that has lost everything, but it also comes back if it was always empty. */
@@ -169,12 +167,17 @@ function readableIn(snapshot: ModelSnapshot, model: Model): readonly (readonly [
     .filter(([, { state }]) => state === 'readable');
 }
 
-/** Returns the engine in a snapshot whose latest known path is that of the recovery. The last one there wins. */
+/**
+ * Returns the engine in a snapshot whose latest known path is that of the recovery. If two such engines have
+ * existed at the same time, only the one that was there last counts, in older snapshots too.
+ */
 function engineIn(snapshot: ModelSnapshot, model: Model): ModelEngine | undefined {
-  const sightings = [...usableSnapshots(model), model].flatMap(({ engines }) => engines);
-  return sightings
+  const snapshots = usableSnapshots(model);
+  const sightings = [...snapshots, model].flatMap(({ engines }) => engines);
+  const lastAtPath = sightings
     .filter((engine) => engine === sightings.findLast(({ id }) => id === engine.id))
-    .filter(({ mount }) => mount === model.mount)
-    .flatMap(({ id }) => snapshot.engines.filter((engine) => engine.id === id))
-    .at(-1);
+    .filter(({ mount }) => mount === model.mount);
+  const rivalsIn = ({ engines }: ModelSnapshot) => lastAtPath.flatMap(({ id }) => engines.filter((engine) => engine.id === id));
+  const replaced = snapshots.filter(({ index }) => index >= snapshot.index).flatMap((later) => rivalsIn(later).slice(0, -1));
+  return rivalsIn(snapshot).findLast((engine) => replaced.every(({ id }) => id !== engine.id));
 }

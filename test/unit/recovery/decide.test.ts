@@ -34,7 +34,7 @@ function gapsOf(states: readonly State[], missing: readonly string[] = []): read
   return describeCopies({ destination, snapshots, missing }, context).flatMap(({ gaps }) => gaps);
 }
 
-const SCRIPT: Circumstances = { purpose: 'recover', isNamed: false, canAsk: false };
+const SCRIPT: Circumstances = { purpose: 'use data', isNamed: false, canAsk: false };
 const TERMINAL: Circumstances = { ...SCRIPT, canAsk: true };
 const POD: Circumstances = { ...SCRIPT, purpose: 'pod bootstrap' };
 

@@ -92,16 +92,16 @@ export function needsSysRaw({ mount }: Pick<Engine, 'mount'>): boolean {
 }
 
 /** Returns the difference whose `write` enables the engine again, and fills it. */
-export function planEngine({ host }: Recovery, live: LiveCluster, engine: Engine): Difference {
+export function planEngine(recovery: Recovery, live: LiveCluster, engine: Engine): Difference {
   const { path, snapshot } = engine;
   const caveats = [...listEngineCaveats(engine)];
   const needsRaw = needsSysRaw(engine);
   const write = async () => {
     if (needsRaw) {
       const action = `writes ${withNamespace(live, path)} from ${snapshot.name} to ${live.server.address}`;
-      writeAuditLog(`${action} with sys/raw`, host);
+      writeAuditLog(`${action} with sys/raw`, recovery.host);
     }
-    const writeCaveats = needsRaw ? await writeRecords(live, engine) : await writeEngine(live, engine);
+    const writeCaveats = needsRaw ? await writeRecords(live, engine) : await writeEngine(recovery, live, engine);
     for (const caveat of writeCaveats) caveats.push(caveat);
   };
   return {

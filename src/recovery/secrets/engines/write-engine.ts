@@ -5,12 +5,13 @@
 import { inParallel } from '../../../base/async/parallel.ts';
 import { formatMessage, ignoreCodes, SnapshotError, toSnapshotError } from '../../../errors.ts';
 import * as kv from '../../../vault/kv.ts';
+import type { Recovery } from '../../recovery.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Caveat, Difference } from '../difference.ts';
 import { isNameRejected, type LiveCluster } from '../live-cluster.ts';
 import { ENGINE_TIMEOUT_MS, type Engine, enableEngine } from './engine.ts';
 
-export async function writeEngine(live: LiveCluster, { path, mount, secrets, snapshot }: Engine) {
+export async function writeEngine({ formatCommand }: Recovery, live: LiveCluster, { path, mount, secrets, snapshot }: Engine) {
   const { server } = live;
   const folder = mount.type === 'transit' ? `${path}keys/` : path;
   await enableEngine(live, path, mount);
@@ -30,7 +31,7 @@ export async function writeEngine(live: LiveCluster, { path, mount, secrets, sna
     return outcomes.flatMap(describeSkipped);
   } catch (thrown) {
     const error = toSnapshotError(thrown);
-    const advice = `resolve the cause, then run "vault-snapshotd recover ${folder}" to continue`;
+    const advice = `resolve the cause, then continue with: ${formatCommand(snapshot.name, folder)}`;
     throw error.reworded({ subject: path, message: `incomplete: ${error.message}`, advice });
   }
 }

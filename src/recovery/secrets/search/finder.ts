@@ -32,7 +32,7 @@ export interface SearchContext {
 }
 
 /** Whether `version` was written before `other`. Items without versions are never older. */
-export function isOlderVersion(version: VersionStamp | undefined, other: VersionStamp | undefined): boolean {
+export function wasWrittenBefore(version: VersionStamp | undefined, other: VersionStamp | undefined): boolean {
   if (!version || !other) return false;
   const differenceMs = version.createdAt.getTime() - other.createdAt.getTime();
   return differenceMs === 0 ? version.number < other.number : differenceMs < 0;
@@ -46,11 +46,11 @@ export function findNewerVersion(
 ): readonly Gap[] {
   // With `--before`, the operator has chosen to ignore what only Vault knows.
   const known = [sources.walk.request.before ? undefined : lostVersion, latestVersions.get(fullPath)];
-  const newer = known.find((candidate) => isOlderVersion(version, candidate));
+  const newer = known.find((candidate) => wasWrittenBefore(version, candidate));
   if (!version || !newer) return [];
   const describe = ({ number, createdAt }: VersionStamp) => `version ${number} from ${formatTime(createdAt)}`;
   const fact = `it has ${describe(version)} of ${fullPath}, but the last one was ${describe(newer)}`;
-  const advice = 'to see which versions the snapshots have, add --versions';
+  const advice = 'check that the older value still works. --versions lists what the snapshots have';
   return [{ kind: 'newer state', error: new SnapshotError('refused', fact, { advice }) }];
 }
 
@@ -59,7 +59,7 @@ export async function explainIncompleteSearch(
   { recovery, sources }: SearchContext,
   path: string,
 ): Promise<Difference | undefined> {
-  const gap = (await sources.walk.findGaps(recovery)).find(({ kind }) => kind !== 'other cluster');
+  const [gap] = await sources.walk.findGaps(recovery);
   if (gap === undefined) return undefined;
   const { kind, error } = gap;
   if (kind === 'damaged' || kind === 'unreadable')

@@ -2,12 +2,14 @@
 // latest snapshot that has a secret that Vault lacks.
 //
 // A second run must not go on to the loss before that one. In KV version 2, it recognizes what the first run has
-// done, because a recovered secret begins again with version 1. Other items have no such trace. So for them,
+// done, because Vault shows that a secret was created again. Other items have no such trace. So for them,
 // passing a snapshot that an earlier run might have used is the operator's choice.
 
-import { formatTime } from '../../../base/units.ts';
-import { SnapshotError } from '../../../errors.ts';
+import { formatCount, formatTime } from '../../../base/units.ts';
+import * as kv from '../../../vault/kv.ts';
+import { ignoreCodes, SnapshotError } from '../../../errors.ts';
 import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
+import type { Snapshot } from '../../select/read-snapshot.ts';
 import type { Gap } from '../../select/decide.ts';
 import { compareWithLive, existedAt } from '../compare-with-live.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
@@ -17,10 +19,12 @@ import {
   explainIncompleteSearch,
   type Finder,
   findNewerVersion,
-  isOlderVersion,
+  wasWrittenBefore,
   type SearchContext,
 } from './finder.ts';
 import type { DecryptedSnapshot } from './history-reader.ts';
+
+type EarlierRun = 'none' | 'possible' | 'evident';
 
 /** Finds the missing secrets, transit keys or policies in a folder, and those that have changed. */
 export class FolderFinder implements Finder {
@@ -31,8 +35,11 @@ export class FolderFinder implements Finder {
   readonly #differences = new Map<string, Difference>();
   /** The latest snapshot with an item that Vault lacks. */
   #source: DecryptedSnapshot | undefined;
-  /** Whether the folder had a loss after `#source` that was already undone. */
-  #laterLoss: 'none' | 'possible' | 'undone' = 'none';
+  #latest: Snapshot | undefined;
+  /** Whether an earlier run has recovered the folder from a snapshot after `#source`. */
+  #earlierRun: EarlierRun = 'none';
+  /** When each changed secret was created in Vault, by its path there. */
+  readonly #creationTimes = new Map<string, Date | undefined>();
 
   constructor(context: SearchContext, request: RecoveryRequest) {
     this.#context = context;
@@ -43,6 +50,7 @@ export class FolderFinder implements Finder {
   async inspect(contents: DecryptedSnapshot) {
     const { recovery, live } = this.#context;
     const { takenAt } = contents;
+    this.#latest ??= contents.snapshot;
     const items = listItems(this.#context, contents, this.#fullPath);
     const secrets = new Map(items.filter(([path]) => !this.#differences.has(path)));
     const compare = () => compareWithLive(this.#request, { takenAt, secrets }, live);
@@ -57,16 +65,31 @@ export class FolderFinder implements Finder {
       return 'done';
     }
 
-    for (const [path, { version }] of items) {
-      const { liveVersion, state } = this.#differences.get(path) ?? {};
-      if (version && liveVersion) {
-        if (liveVersion.number <= version.number && isOlderVersion(version, liveVersion))
-          this.#laterLoss = 'undone';
-      } else if ((state === 'same' || state === 'changed') && this.#laterLoss === 'none') {
-        this.#laterLoss = 'possible';
-      }
+    for (const [path, secret] of items) {
+      if (this.#earlierRun === 'evident') break;
+      const earlierRun = await this.#findEarlierRun(path, secret, takenAt);
+      if (earlierRun !== 'none') this.#earlierRun = earlierRun;
     }
     return 'needs older';
+  }
+
+  /** Checks whether Vault only has this item of a snapshot because an earlier run has recovered it. */
+  async #findEarlierRun(fullPath: string, secret: StoredSecret, takenAt: Date): Promise<EarlierRun> {
+    const { live } = this.#context;
+    const { version } = secret;
+    const { path, state, liveVersion } = this.#differences.get(fullPath) ?? {};
+    if (!path || state === 'deleted' || state === 'destroyed') return 'none';
+    if (!version || !liveVersion) return 'possible';
+    if (!wasWrittenBefore(version, liveVersion)) return 'none';
+
+    if (!this.#creationTimes.has(path)) {
+      const reading = kv.readCreationTime(await kv.requireEngine(live, path), path);
+      this.#creationTimes.set(path, await ignoreCodes(reading, 'vault_denied'));
+    }
+    const createdAt = this.#creationTimes.get(path);
+    if (createdAt && createdAt <= version.createdAt) return 'none';
+    const [compared] = await compareWithLive(this.#request, { takenAt, secrets: new Map([[fullPath, secret]]) }, live);
+    return createdAt && compared?.state === 'same' ? 'evident' : 'possible';
   }
 
   async finish(): Promise<readonly Difference[]> {
@@ -77,16 +100,12 @@ export class FolderFinder implements Finder {
       isMissing(item) ? item : { ...item, write: undefined },
     );
     const source = this.#source;
-    if (!source) {
-      const incomplete =
-        this.#laterLoss === 'undone' ? undefined : await explainIncompleteSearch(this.#context, targetPath);
-      return incomplete ? [...differences, incomplete] : differences;
-    }
+    if (!source) return [...differences, ...(await this.#explainGaps())];
 
     const missing = [...this.#differences].filter(([, item]) => isMissing(item));
     const gaps = missing.flatMap(([fullPath, item]) => findNewerVersion(this.#context, fullPath, item));
-    if (this.#laterLoss !== 'none') gaps.push(describeEarlierLoss(targetPath, missing.length));
-    const refusal = await sources.confirmSource(recovery, live, source.snapshot, { path, gaps });
+    if (this.#earlierRun !== 'none') gaps.push(describeEarlierLoss(targetPath, missing.length));
+    const refusal = await sources.findRefusal(recovery, live, source.snapshot, { path, gaps });
 
     const caveat = refusal ? this.#describeRefusal(refusal) : describeOlderLosses(targetPath, source.takenAt);
     const firstMissing = differences.find(isMissing);
@@ -97,10 +116,25 @@ export class FolderFinder implements Finder {
     }));
   }
 
+  /** Nothing was found, so this says where the search could not look. */
+  async #explainGaps(): Promise<readonly Difference[]> {
+    const { recovery, sources } = this.#context;
+    const { targetPath: path } = this.#request;
+    const incomplete = await explainIncompleteSearch(this.#context, path);
+    if (!incomplete) return [];
+    if (this.#differences.size === 0) return [incomplete];
+
+    // A complete folder is only in doubt if there might be a newer snapshot, not because of an unreadable old one.
+    const [newer] = await sources.walk.findGaps(recovery, this.#latest);
+    const { error } = newer ?? (await sources.walk.findGaps(recovery))[0]!;
+    const message = `nothing is missing compared with these snapshots, but the search is incomplete: ${error.message}`;
+    return [{ path, state: 'same', caveats: [{ subject: path, message, fix: error.advice, ...(newer && { code: 'refused' }) }] }];
+  }
+
   /** If the latest loss is known to be undone, leaving the earlier one alone is no failure. */
   #describeRefusal({ message, advice }: SnapshotError): Caveat {
     const caveat = { subject: this.#request.targetPath, message, fix: advice };
-    return this.#laterLoss === 'undone' ? caveat : { ...caveat, code: 'refused' };
+    return this.#earlierRun === 'evident' ? caveat : { ...caveat, code: 'refused' };
   }
 }
 
@@ -122,7 +156,7 @@ function isMissing({ state }: Difference): boolean {
 }
 
 function describeEarlierLoss(folder: string, count: number): Gap {
-  const fact = `later snapshots have ${folder} without ${count} of its items, which someone might have deleted on purpose`;
+  const fact = `someone has deleted ${formatCount(count, 'item')} from ${folder} since, perhaps on purpose`;
   const advice = 'to recover only some of them, name their paths';
   return { kind: 'newer state', error: new SnapshotError('refused', fact, { advice }) };
 }

@@ -1,6 +1,7 @@
 import * as v from 'valibot';
 import { formatCount } from '../../../base/units.ts';
 import { ignoreCodes } from '../../../errors.ts';
+import type { MountHistory } from '../../../snapshot/barrier/mount-table.ts';
 import { SecretReader } from '../../../snapshot/barrier/secret-reader.ts';
 import * as kv from '../../../vault/kv.ts';
 import { writeAuditLog } from '../../host-log.ts';
@@ -31,9 +32,10 @@ const VisibleMountsResponse = v.object({ secret: MountUuids, auth: MountUuids })
  * Decrypts the wanted paths in one snapshot after the other, latest first. It follows each engine by its UUID,
  * so that after `vault secrets move`, older snapshots show its secrets under the new path, too.
  */
-export class HistoryReader {
+export class HistoryReader implements MountHistory {
   /** The latest known path of each mount, by its UUID: from Vault, or from the snapshots that were read so far. */
   readonly laterPaths = new Map<string, string>();
+  readonly replacedMounts = new Set<string>();
   /** The new path of each mount that was moved after one of those snapshots, by its old path. */
   readonly moves = new Map<string, string>();
   readonly #recovery: Recovery;
@@ -72,7 +74,7 @@ export class HistoryReader {
 
   /** Decrypts the snapshot with which the search begins, and throws unless it is authentic. */
   async readFirst(verified: Snapshot) {
-    const options = { ...this.#wanted, laterPaths: this.laterPaths };
+    const options = { ...this.#wanted, mountHistory: this };
     const { snapshot, reader, clusterId } = await decryptSnapshot(this.#recovery, verified, options);
     return { snapshot, reader, clusterId, takenAt: snapshot.takenAt, secrets: await this.#collect(reader) };
   }
@@ -105,7 +107,7 @@ export class HistoryReader {
     return new SecretReader({
       ...this.#wanted,
       unseal: this.#recovery.unseal,
-      laterPaths: this.laterPaths,
+      mountHistory: this,
       stopsEarly,
     });
   }

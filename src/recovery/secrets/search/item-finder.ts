@@ -7,7 +7,7 @@ import {
   explainIncompleteSearch,
   type Finder,
   findNewerVersion,
-  isOlderVersion,
+  wasWrittenBefore,
   type SearchContext,
 } from './finder.ts';
 import type { DecryptedSnapshot } from './history-reader.ts';
@@ -33,21 +33,23 @@ export class ItemFinder implements Finder {
     const secret = contents.secrets.get(this.#fullPath);
     if (!secret?.value) return 'needs older';
     const { version, versions } = secret;
-    if (!this.#source || isOlderVersion(this.#source.secrets.get(this.#fullPath)?.version, version))
+    if (!this.#source || wasWrittenBefore(this.#source.secrets.get(this.#fullPath)?.version, version))
       this.#source = contents;
 
     const latest = this.#context.latestVersions.get(this.#fullPath);
-    if (!latest || !isOlderVersion(version, latest)) return 'done';
-    // If this snapshot is from before the latest version and has lost nothing, no older one has a better value.
-    return contents.takenAt < latest.createdAt && version === versions.at(-1) ? 'done' : 'needs older';
+    if (!latest || !wasWrittenBefore(version, latest)) return 'done';
+    // No older snapshot can have a version that was written after this one was taken.
+    const isCurrentVersionIntact = version === versions.at(-1);
+    return contents.takenAt < latest.createdAt && isCurrentVersionIntact ? 'done' : 'needs older';
   }
 
   async finish(): Promise<readonly Difference[]> {
     const { recovery, live, sources } = this.#context;
     const { path, targetPath, isSnapshotChosen, isUnattended } = this.#request;
     const source = this.#source;
-    const nothing = { secrets: new Map(), takenAt: recovery.host.clock.now() };
-    const [compared] = await compareWithLive(this.#request, source ?? nothing, live);
+    const emptySnapshot = { secrets: new Map(), takenAt: recovery.host.clock.now() };
+    const [compared] = await compareWithLive(this.#request, source ?? emptySnapshot, live);
+    if (compared?.state === 'newer') return [compared];
     if (!source) return [(await explainIncompleteSearch(this.#context, targetPath)) ?? compared!];
     const { write, ...difference } = { ...compared!, takenAt: source.takenAt };
     if (!write) return [difference];
@@ -55,7 +57,7 @@ export class ItemFinder implements Finder {
     const gaps = [...findNewerVersion(this.#context, this.#fullPath, difference)];
     if (difference.state === 'changed' && isUnattended && !isSnapshotChosen)
       gaps.push(describeCurrentValue());
-    const refusal = await sources.confirmSource(recovery, live, source.snapshot, { path, gaps });
+    const refusal = await sources.findRefusal(recovery, live, source.snapshot, { path, gaps });
     return [refusal ? { ...difference, refusal } : { ...difference, write }];
   }
 }

@@ -1,7 +1,8 @@
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatTime } from '../../../base/units.ts';
 import { SnapshotError } from '../../../errors.ts';
-import type { Difference } from '../difference.ts';
+import { matchesWantedPath } from '../../../snapshot/barrier/secret-reader.ts';
+import type { Difference, RecoveryRequest } from '../difference.ts';
 import { withNamespace } from '../live-cluster.ts';
 import type { SnapshotSecrets } from '../read-secrets.ts';
 import { findKeyLoss, parseKeyBackup, type StoredKey } from '../transit-key.ts';
@@ -16,20 +17,22 @@ import { HistoryReader } from './history-reader.ts';
 export async function findLostKeyVersions(
   { recovery, live, sources: { walk } }: SearchContext,
   first: SnapshotSecrets,
+  requests: readonly RecoveryRequest[],
   differences: readonly Difference[],
 ): Promise<readonly Difference[]> {
   const keyIn = ({ secrets }: SnapshotSecrets, path: string) => {
     const secret = secrets.get(withNamespace(live, path));
     return secret?.kind === 'transit key' && secret.value ? parseKeyBackup(secret.value.reveal()) : undefined;
   };
+  // This reads all snapshots, so it skips a folder in which the lost key was already found.
+  const resolved = requests.filter(({ path }) => differences.some((item) => item.write && matchesWantedPath(item.path, path)));
   /** The state of each key in the oldest snapshot that was read so far. */
   const followed = new Map<string, StoredKey>();
   for (const { path, state } of differences) {
-    const key = state === 'same' ? keyIn(first, path) : undefined;
+    const key = state === 'same' && !resolved.some((request) => matchesWantedPath(path, request.path)) ? keyIn(first, path) : undefined;
     if (key) followed.set(path, key);
   }
-  // This reads all snapshots, so it must not delay a recovery that has something to write.
-  if (followed.size === 0 || walk.request.snapshot || differences.some(({ write }) => write)) return [];
+  if (followed.size === 0 || walk.request.snapshot) return [];
 
   const paths = [...followed.keys()].map((path) => withNamespace(live, path));
   const history = await HistoryReader.open(recovery, live, walk, { paths, engines: [] });

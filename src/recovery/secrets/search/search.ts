@@ -78,7 +78,7 @@ export async function searchSnapshots(
     live,
     engineFinders.flatMap(({ engine }) => engine ?? []),
   );
-  for (const lostKey of await findLostKeyVersions(context, first, [...differences.values()]))
+  for (const lostKey of await findLostKeyVersions(context, first, items, [...differences.values()]))
     differences.set(lostKey.path, lostKey);
   return [...differences.values()].map((difference) => explainMove(difference, history, live));
 }

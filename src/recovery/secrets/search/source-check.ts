@@ -69,7 +69,7 @@ export class SourceCheck {
    * Makes all checks before an item is recovered from this snapshot. Throws if the snapshot might be forged. If
    * there might be newer data, this returns the refusal instead, because other items can still be recovered.
    */
-  async confirmSource(
+  async findRefusal(
     recovery: Recovery,
     live: LiveCluster,
     snapshot: Snapshot,
@@ -81,6 +81,8 @@ export class SourceCheck {
       if (cloneSign) recovery.print(cloneSign.message);
       await this.confirmAuthentic(recovery, live, await authenticateSnapshot(recovery, checked));
     }
-    return await this.walk.confirm(recovery, snapshot, item);
+    if (snapshot.manifest?.reason === 'before a restore')
+      recovery.print(`${item.path}: found in ${snapshot.name}, which has the state from right before a restore`);
+    return await this.walk.findRefusal(recovery, snapshot, item);
   }
 }

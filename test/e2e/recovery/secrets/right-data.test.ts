@@ -238,6 +238,29 @@ describe('a folder', () => {
     expect(await served('retired')).toBe('value');
   });
 
+  it('gets no earlier deletion back after a recovered secret was rotated', async () => {
+    const { mount, host, put, erase, served, recover } = await createFixture();
+    for (const name of ['retired', 'db']) await put(name, 'value');
+    for (const name of ['retired', 'db']) {
+      await host.take();
+      await erase(name);
+    }
+    await recover(`${mount}/`);
+    await put('db', 'rotated');
+    expect([(await recover(`${mount}/`)).code, await served('retired')]).toEqual([5, undefined]);
+  });
+
+  it.each([
+    ['an old', 0, 0],
+    ['the latest', 1, 5],
+  ])('that seems complete names %s snapshot that is damaged', async (_, index, code) => {
+    const { mount, host, put, recover } = await createFixture();
+    await put('db', 'value');
+    const damaged = [await host.take(), await host.take()][index]!;
+    await writeFile(join(host.destination, damaged), 'short');
+    expect(await recover(`${mount}/`)).toMatchObject({ code, problems: [{ message: expect.stringContaining(damaged) }] });
+  });
+
   it('is searched in older snapshots, even if Vault can undelete one of its secrets', async () => {
     const { mount, host, put, erase, served, recover } = await createFixture();
     for (const name of ['db', 'api', 'mail']) await put(name, 'value');
@@ -262,6 +285,18 @@ describe('an engine that was moved', () => {
     expect([(await recover(`${moved}/db`)).code, await served('db', moved)]).toEqual([0, 'value']);
     expect((await recover(`${moved}/db`, '--versions')).rows).toMatchObject([{ path: `${moved}/db` }]);
     expect((await recover(`${mount}/`)).problems).toMatchObject([{ fix: `write ${moved}/` }]);
+  });
+
+  it('to the path of a disabled one never gets an outdated secret from that one', async () => {
+    const { mount, host, put, served, recover } = await createFixture();
+    await put('db', 'old');
+    await host.take();
+    await put('db', 'new');
+    const { mount: successor } = await createFixture();
+    await host.take();
+    await send('DELETE', `sys/mounts/${mount}`);
+    await moveEngine(successor, mount);
+    expect([(await recover(`${mount}/db`)).code, await served('db')]).toEqual([1, undefined]);
   });
 
   it('and disabled does not come back with the older data from its old path', async () => {

@@ -75,3 +75,8 @@ it('finds the latest snapshot even if an attacker has added 60,000 newer files',
   const candidates = await findCandidates([destinationOf(storage)]);
   expect(candidates[0]?.name).toBe(snapshotNamesIn(storage).at(-60_001));
 });
+
+it('leaves out none of the many snapshots that another tool has stored', async () => {
+  const names = Array.from({ length: 300 }, (_, hour) => `raft_snapshot-${Date.UTC(2026, 0, 1, hour)}000000.snap`);
+  expect(await findCandidates([foreignDestination(names)])).toHaveLength(300);
+});

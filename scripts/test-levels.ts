@@ -51,4 +51,5 @@ export const FULL_VAULT_TESTS = [
   'test/system/storage/ftps-commands',
   'test/endurance/kill-points/',
   'test/endurance/memory',
+  'test/endurance/recovery/',
 ];

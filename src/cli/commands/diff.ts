@@ -14,7 +14,7 @@ import { listCanaryPaths } from '../../recovery/secrets/search/canary-paths.ts';
 import type { SnapshotSelector } from '../../recovery/select/candidates.ts';
 import { withSnapshot } from '../../recovery/select/choose.ts';
 import type { Snapshot } from '../../recovery/select/read-snapshot.ts';
-import type { SnapshotRequest } from '../../recovery/select/timeline-walk.ts';
+import type { WalkRequest } from '../../recovery/select/timeline-walk.ts';
 import { formatUnsealCommand } from '../../snapshot/barrier/sealed-namespaces.ts';
 import { loadSingleCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
@@ -31,7 +31,7 @@ const MAX_SUMMARY_LINES = 10;
 /** Shows what changed between two snapshots. */
 export async function run(context: CommandContext): Promise<Result> {
   const loaded = await loadConfigurationFor(context);
-  const request: SnapshotRequest = { purpose: 'inspect', isSpoolOptional: true };
+  const request: WalkRequest = { purpose: 'inspect', isSpoolOptional: true };
   const oldRequest = { ...request, ...parseSelector(context.args[0]) };
   const newRequest = { ...request, ...parseSelector(context.args[1]) };
   const compare = async (recovery: Recovery, oldSnapshot: Snapshot, newSnapshot: Snapshot) => {

@@ -16,13 +16,17 @@ export function formatCommandFor(
 ): string {
   const flagsEnd = argv.includes('--') ? argv.indexOf('--') : argv.length;
   const kept = argv.slice(0, flagsEnd).filter((word, index) => {
-    const isSelector = /^--(before|snapshot)(=|$)/.test(word) || /^--(before|snapshot)$/.test(argv[index - 1] ?? '');
+    const isSelector =
+      /^--(before|snapshot)(=|$)/.test(word) || /^--(before|snapshot)$/.test(argv[index - 1] ?? '');
     return !isSelector && word !== '--sidecar';
   });
   if (cluster && !flags.cluster) kept.push('--cluster', cluster);
   const words = ['vault-snapshotd', ...kept, '--snapshot', snapshotName, ...argv.slice(flagsEnd)];
   if (path === undefined) return words.map(toShellWord).join(' ');
-  const isPath = (word: string, index: number) => args.includes(word) && !/^--(namespace|to)$/.test(words[index - 1] ?? '');
-  const withOnePath = words.filter((word, index) => !isPath(word, index)).toSpliced(words.findIndex(isPath), 0, path);
+  const isPath = (word: string, index: number) =>
+    args.includes(word) && !/^--(namespace|to)$/.test(words[index - 1] ?? '');
+  const withOnePath = words
+    .filter((word, index) => !isPath(word, index))
+    .toSpliced(words.findIndex(isPath), 0, path);
   return withOnePath.map(toShellWord).join(' ');
 }

@@ -21,7 +21,7 @@ import type { SnapshotSelector } from '../select/candidates.ts';
 import { withSnapshot } from '../select/choose.ts';
 import type { GapKind } from '../select/decide.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
-import type { SnapshotRequest } from '../select/timeline-walk.ts';
+import type { WalkRequest } from '../select/timeline-walk.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';
@@ -106,7 +106,7 @@ async function checkBeforeKeys(
   // This check prints nothing, because the real drill prints which snapshots it skips.
   const quiet = { ...recovery, print: () => undefined };
   try {
-    return await withSnapshot(quiet, toSnapshotRequest(selector, progress), async (snapshot) => {
+    return await withSnapshot(quiet, toWalkRequest(selector, progress), async (snapshot) => {
       progress.snapshot = snapshot;
       await checkIsolatedServer(recovery, snapshot);
       return { snapshot };
@@ -126,7 +126,7 @@ export async function drillSnapshot(recovery: Recovery, options: DrillOptions): 
   // The age is measured now, so that the duration of the drill does not make the data stale.
   const startedAt = recovery.host.clock.now();
   try {
-    progress.findings = await withSnapshot(recovery, toSnapshotRequest(options, progress), async (snapshot) =>
+    progress.findings = await withSnapshot(recovery, toWalkRequest(options, progress), async (snapshot) =>
       restoreAndInspect(recovery, await unlockSnapshot(recovery, snapshot), progress),
     );
   } catch (error) {
@@ -157,7 +157,7 @@ function chooseAgeLimit({ loaded }: Recovery, { maxAge }: DrillOptions, { rule }
   return maxAgeMs === undefined ? { source: 'frequency', rule } : { source: 'drill.max_age', maxAgeMs };
 }
 
-function toSnapshotRequest(selector: SnapshotSelector, progress: DrillProgress): SnapshotRequest {
+function toWalkRequest(selector: SnapshotSelector, progress: DrillProgress): WalkRequest {
   return {
     ...selector,
     purpose: 'inspect',

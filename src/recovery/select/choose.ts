@@ -21,7 +21,7 @@ import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import type { Candidate } from './candidates.ts';
 import { findDeletionWarning } from './deletion-warning.ts';
 import { fetchCandidate, type Snapshot } from './read-snapshot.ts';
-import { limitGaps, type SnapshotRequest, TimelineWalk } from './timeline-walk.ts';
+import { limitGaps, TimelineWalk, type WalkRequest } from './timeline-walk.ts';
 import { findSignOfClone, findSignOfReplay } from './warning-signs.ts';
 
 /**
@@ -30,7 +30,7 @@ import { findSignOfClone, findSignOfReplay } from './warning-signs.ts';
  */
 export async function withSnapshot<Result>(
   recovery: Recovery,
-  request: SnapshotRequest,
+  request: WalkRequest,
   work: (snapshot: Snapshot) => Promise<Result>,
 ): Promise<Result> {
   const walk = await TimelineWalk.start(recovery, request, 'whole snapshot');
@@ -68,7 +68,7 @@ export async function withLatestIntact<Result>(
 }
 
 /** Downloads and verifies a copy. The caller has to remove the spool. */
-async function download(recovery: Recovery, candidate: Candidate, { isSpoolOptional }: SnapshotRequest) {
+async function download(recovery: Recovery, candidate: Candidate, { isSpoolOptional }: WalkRequest) {
   const fetchInto = (spool: Spool | undefined) =>
     recovery.progress.track(`reading ${candidate.name}`, (onProgress) =>
       fetchCandidate(candidate, recovery, { spool, onBytes: (bytes) => onProgress(bytes, candidate.size) }),

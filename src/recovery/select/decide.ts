@@ -14,7 +14,7 @@ import type { SnapshotError } from '../../errors.ts';
 export type Purpose = 'inspect' | 'dry run' | 'use data' | 'pod bootstrap';
 
 /** A reason why there is, or might be, newer data than that in a snapshot. */
-export interface Gap {
+export interface TimelineGap {
   readonly kind: GapKind;
   readonly error: SnapshotError;
 }
@@ -47,13 +47,15 @@ export interface Circumstances {
   readonly canAsk: boolean;
 }
 
-export type Decision = { readonly action: 'use' } | { readonly action: 'ask' | 'refuse'; readonly gap: Gap };
+export type Decision =
+  | { readonly action: 'use' }
+  | { readonly action: 'ask' | 'refuse'; readonly gap: TimelineGap };
 
 /**
  * Decides whether a snapshot can be used despite these gaps. `--before` needs no rule here, because it removes
  * everything after its time from the timeline.
  */
-export function decide(gaps: readonly Gap[], circumstances: Circumstances): Decision {
+export function decide(gaps: readonly TimelineGap[], circumstances: Circumstances): Decision {
   const { purpose, isNamed, canAsk } = circumstances;
   if (isNamed || purpose === 'inspect' || purpose === 'dry run') return { action: 'use' };
   const gap = gaps.filter(mightHideData).find(({ kind }) => needsChoice(kind, circumstances));
@@ -62,7 +64,7 @@ export function decide(gaps: readonly Gap[], circumstances: Circumstances): Deci
 }
 
 /** Another cluster's snapshot is worth a message, but has none of this cluster's data. */
-export function mightHideData({ kind }: Gap): boolean {
+export function mightHideData({ kind }: TimelineGap): boolean {
   return kind !== 'other cluster';
 }
 

@@ -13,7 +13,7 @@ import { verifySnapshot } from '../../snapshot/verify.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
 import type { Candidate, Manifests } from './candidates.ts';
-import type { Gap } from './decide.ts';
+import type { TimelineGap } from './decide.ts';
 
 /** `finish` returns true if it needs to see all records once more. */
 type RecordReader = Pick<SecretReader, 'onRecord' | 'finish'>;
@@ -35,7 +35,7 @@ export interface Snapshot extends Pick<Candidate, 'name' | 'destination'>, Manif
   /** Yields the archive as Vault sent it, from the beginning each time. */
   read(signal: AbortSignal): AsyncIterable<Uint8Array>;
   /** Why newer snapshots were not used. */
-  readonly skipped: readonly Gap[];
+  readonly skipped: readonly TimelineGap[];
   /** What a sign of a forgery leads to. Some signs only show once there are keys. */
   readonly forgeryCheck: 'skip' | 'warn' | 'ask';
   /** The evidence that this might be an old snapshot under a new name, if there is any. */

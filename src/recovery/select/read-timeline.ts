@@ -14,7 +14,7 @@ import { snapshotNameOf, takenAt } from '../../snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import { findNamed, openArchiveFile, type SnapshotSelector } from './candidates.ts';
-import { type Gap, mightHideData } from './decide.ts';
+import { mightHideData, type TimelineGap } from './decide.ts';
 import { readAnnouncedSnapshot } from './live-canary.ts';
 import {
   describeCopies,
@@ -54,7 +54,7 @@ export async function readTimeline(
 
 async function readNamed(recovery: Recovery, name: string): Promise<Timeline> {
   const { destinations, deleted, signal } = recovery;
-  const toTimeline = (candidates: TimelineEntry['candidates'], blindSpots: readonly Gap[]) => {
+  const toTimeline = (candidates: TimelineEntry['candidates'], blindSpots: readonly TimelineGap[]) => {
     const entries = candidates[0]
       ? [{ takenAt: candidates[0].takenAt ?? UNKNOWN_TIME, candidates, gaps: [] }]
       : [];
@@ -132,7 +132,7 @@ async function askDestinations<Result>(
 ) {
   const results: Result[] = [];
   const errors: SnapshotError[] = [];
-  const blindSpots: Gap[] = [];
+  const blindSpots: TimelineGap[] = [];
   for (const [index, outcome] of (await Promise.allSettled(destinations.map(ask))).entries()) {
     if (outcome.status === 'fulfilled') {
       results.push(outcome.value);
@@ -201,7 +201,7 @@ async function tryReadCatalog(
   destination: Destination,
   listing: Listing,
   signal: AbortSignal,
-): Promise<{ readonly catalog: Catalog | undefined; readonly catalogGap?: Gap }> {
+): Promise<{ readonly catalog: Catalog | undefined; readonly catalogGap?: TimelineGap }> {
   const reading = await readCatalog(destination, listing, { seen: [] }, signal).catch(
     (error: unknown) => ({ result: 'unreadable', error: toExpectedError(error, signal) }) as const,
   );
@@ -272,7 +272,9 @@ function findOverdue(
   if (!latest || latest <= UNKNOWN_TIME || isOnSchedule(recovery, latest, now)) return undefined;
   const age = formatDuration(now.getTime() - latest.getTime());
   const fact = `the latest snapshot here is ${age} old, but another node or destination might have a newer one`;
-  return new SnapshotError('refused', fact, { advice: 'run this on the most recent leader, with all its destinations' });
+  return new SnapshotError('refused', fact, {
+    advice: 'run this on the most recent leader, with all its destinations',
+  });
 }
 
 /**

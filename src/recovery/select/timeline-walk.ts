@@ -3,14 +3,14 @@ import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
 import type { Candidate, SnapshotSelector } from './candidates.ts';
-import { decide, type Gap, mightHideData, type Purpose } from './decide.ts';
+import { decide, mightHideData, type Purpose, type TimelineGap } from './decide.ts';
 import { explainFault, type Snapshot } from './read-snapshot.ts';
 import { readTimeline } from './read-timeline.ts';
 import { listClusterIds, type Timeline, type TimelineEntry } from './timeline.ts';
 import { findUnseenLeader } from './unseen-leader.ts';
 
 /** Which snapshot a command wants, and what for. */
-export interface SnapshotRequest extends SnapshotSelector {
+export interface WalkRequest extends SnapshotSelector {
   readonly purpose: Purpose;
   /** Reports a copy of a snapshot that cannot be read. It is called before the next copy is read. */
   readonly onFault?: (candidate: Candidate, fault: SnapshotError) => void;
@@ -34,21 +34,21 @@ const MAX_CONSECUTIVE_FAILURES = 3;
  * data of a snapshot, it must call `findRefusal`.
  */
 export class TimelineWalk {
-  readonly request: SnapshotRequest;
+  readonly request: WalkRequest;
   readonly #scope: WalkScope;
   #timeline: Timeline;
-  readonly #skipped = new Map<TimelineEntry, readonly Gap[]>();
+  readonly #skipped = new Map<TimelineEntry, readonly TimelineGap[]>();
   /** The operator's answers by objection, so that no question is asked twice. */
   readonly #answers = new Map<string, boolean>();
-  readonly #unseenLeaders = new Map<number, Gap | undefined>();
+  readonly #unseenLeaders = new Map<number, TimelineGap | undefined>();
 
-  private constructor(request: SnapshotRequest, scope: WalkScope, timeline: Timeline) {
+  private constructor(request: WalkRequest, scope: WalkScope, timeline: Timeline) {
     this.request = request;
     this.#scope = scope;
     this.#timeline = timeline;
   }
 
-  static async start(recovery: Recovery, request: SnapshotRequest, scope: WalkScope): Promise<TimelineWalk> {
+  static async start(recovery: Recovery, request: WalkRequest, scope: WalkScope): Promise<TimelineWalk> {
     const timeline = await readTimeline(recovery, request);
     refuseOtherCluster(recovery, timeline);
     for (const { error } of timeline.blindSpots) recovery.print(error.message);
@@ -102,7 +102,7 @@ export class TimelineWalk {
 
   /** Yields the entries that are worth reading, and records and prints the others. */
   async *#usableEntries(recovery: Recovery, before: Date | undefined): AsyncGenerator<TimelineEntry, void> {
-    const unprinted: Gap[] = [];
+    const unprinted: TimelineGap[] = [];
     for (let index = 0; ; index++) {
       if (index === this.#timeline.entries.length) await this.extend(recovery);
       const entry = this.#timeline.entries[index];
@@ -144,19 +144,20 @@ export class TimelineWalk {
   }
 
   /** Returns why the snapshots after this one were skipped. Without a snapshot, that is all skipped ones. */
-  listSkipped(snapshot?: Pick<Snapshot, 'name' | 'takenAt'>): readonly Gap[] {
-    const gaps: Gap[] = [];
+  listSkipped(snapshot?: Pick<Snapshot, 'name' | 'takenAt'>): readonly TimelineGap[] {
+    const gaps: TimelineGap[] = [];
     for (const [{ takenAt, safetySnapshot }, reasons] of this.#skipped) {
       if (snapshot && takenAt <= snapshot.takenAt) continue;
       // With an earlier restore, the operator has already chosen this snapshot over that safety snapshot.
-      if (snapshot && this.#scope === 'whole snapshot' && safetySnapshot?.replacedBy.includes(snapshot.name)) continue;
+      if (snapshot && this.#scope === 'whole snapshot' && safetySnapshot?.replacedBy.includes(snapshot.name))
+        continue;
       gaps.push(...reasons);
     }
     return gaps;
   }
 
   /** Returns where there might be data that is newer than this snapshot, or without one, any data not seen yet. */
-  async findGaps(recovery: Recovery, snapshot?: Snapshot): Promise<readonly Gap[]> {
+  async findGaps(recovery: Recovery, snapshot?: Snapshot): Promise<readonly TimelineGap[]> {
     if (this.request.snapshot) return [];
     const sinceMs = snapshot?.takenAt.getTime() ?? 0;
     if (!this.#unseenLeaders.has(sinceMs)) {
@@ -178,7 +179,7 @@ export class TimelineWalk {
   async findRefusal(
     recovery: Recovery,
     snapshot: Snapshot,
-    item?: { readonly path: string; readonly gaps: readonly Gap[] },
+    item?: { readonly path: string; readonly gaps: readonly TimelineGap[] },
   ): Promise<SnapshotError | undefined> {
     const { confirm, print } = recovery;
     const { purpose } = this.request;
@@ -186,7 +187,7 @@ export class TimelineWalk {
     const gaps = [...new Set([...(await this.findGaps(recovery, snapshot)), ...(item?.gaps ?? [])])];
     const isNamed = Boolean(this.request.snapshot);
     const decision = decide(gaps, { purpose, isNamed, canAsk: confirm !== undefined });
-    const describe = ({ error }: Gap) => `${name}: might be outdated: ${error.message}`;
+    const describe = ({ error }: TimelineGap) => `${name}: might be outdated: ${error.message}`;
     const warnings = limitGaps(gaps).map(describe);
     if (decision.action === 'use') {
       for (const warning of warnings) print(warning);
@@ -222,7 +223,7 @@ function refuseOtherCluster({ loaded }: Recovery, timeline: Timeline): void {
     });
 }
 
-function toGap(fault: SnapshotError): Gap {
+function toGap(fault: SnapshotError): TimelineGap {
   return { kind: isDamage(fault) ? 'damaged' : 'unreadable', error: fault };
 }
 
@@ -230,7 +231,7 @@ function affectsOtherSnapshots(fault: SnapshotError): boolean {
   return hasCode(fault, 'storage_unavailable', 'no_identity');
 }
 
-function describeSafetySnapshot({ name, destination }: Candidate): Gap {
+function describeSafetySnapshot({ name, destination }: Candidate): TimelineGap {
   const error = new SnapshotError('refused', 'is a safety snapshot from before a restore', {
     subject: destination?.storage.name,
     path: name,
@@ -239,17 +240,17 @@ function describeSafetySnapshot({ name, destination }: Candidate): Gap {
   return { kind: 'newer state', error };
 }
 
-function printSkipped({ print }: Recovery, gaps: readonly Gap[]): void {
+function printSkipped({ print }: Recovery, gaps: readonly TimelineGap[]): void {
   for (const { error } of limitGaps(gaps)) print(`skipped ${error.message}`);
   if (gaps.length > MAX_SKIPPED) print(`skipped ${formatCount(gaps.length - MAX_SKIPPED, 'more snapshot')}`);
 }
 
 /** Returns as many gaps as are worth showing. Uploads without a manifest come last, so that they hide no damage. */
-export function limitGaps(gaps: readonly Gap[]): readonly Gap[] {
-  const isUpload = ({ kind }: Gap) => Number(kind === 'being stored');
+export function limitGaps(gaps: readonly TimelineGap[]): readonly TimelineGap[] {
+  const isUpload = ({ kind }: TimelineGap) => Number(kind === 'being stored');
   return gaps.toSorted((a, b) => isUpload(a) - isUpload(b)).slice(0, MAX_SKIPPED);
 }
 
-export function adviseOnGap({ error }: Gap): string {
+export function adviseOnGap({ error }: TimelineGap): string {
   return isDamage(error) ? 'look for an intact copy of the newer snapshot' : error.advice;
 }

@@ -15,13 +15,13 @@ import {
   type StoredSnapshot,
 } from '../../snapshot/stored-snapshot.ts';
 import { type Candidate, toCandidate } from './candidates.ts';
-import type { Gap, GapKind } from './decide.ts';
+import type { GapKind, TimelineGap } from './decide.ts';
 
 export interface Timeline {
   /** The snapshots, latest first. */
   readonly entries: readonly TimelineEntry[];
   /** The reasons why there might be snapshots that are not in `entries`, such as an unreachable destination. */
-  readonly blindSpots: readonly Gap[];
+  readonly blindSpots: readonly TimelineGap[];
   /** The copies at all destinations, including unusable ones, latest first. */
   readonly listed: readonly ListedSnapshot[];
   /** Whether all destinations have snapshots and are shared by the nodes, so that none can be anywhere else. */
@@ -36,7 +36,7 @@ export interface TimelineEntry {
   /** The copies that are worth a try. Those with a trusted manifest come first. */
   readonly candidates: readonly Candidate[];
   /** What is wrong with each of the other copies. */
-  readonly gaps: readonly Gap[];
+  readonly gaps: readonly TimelineGap[];
   /** This is only set for a safety snapshot. `replacedBy` names the snapshot that its restore was about to apply. */
   readonly safetySnapshot?: { readonly replacedBy: readonly string[] } | undefined;
 }
@@ -78,7 +78,9 @@ export function describeCopies(
     const isFromEarlierTool = index > oldestWithManifest && !destination.signatures;
     const isUsable =
       (snapshot.state === 'verified' || isFromEarlierTool) && !isInFuture(snapshot, context.now);
-    const safetySnapshot = isSafetySnapshot(snapshot) ? { replacedBy: snapshot.manifest?.keep?.also ?? [] } : undefined;
+    const safetySnapshot = isSafetySnapshot(snapshot)
+      ? { replacedBy: snapshot.manifest?.keep?.also ?? [] }
+      : undefined;
     if (!isUsable) {
       const gaps = [explainUnusable(destination, snapshot, context)];
       return { takenAt: new Date(snapshot.taken_at), candidates: [], gaps, safetySnapshot };
@@ -99,16 +101,15 @@ function explainUnusable(
   { storage }: Destination,
   snapshot: StoredSnapshot,
   { now, clusterId }: TimelineContext,
-): Gap {
+): TimelineGap {
   const { name, state, why, is_unsigned, stored_at } = snapshot;
-  const toGap = (kind: GapKind, code: ErrorCode, fact: string, advice?: string): Gap => ({
+  const toGap = (kind: GapKind, code: ErrorCode, fact: string, advice?: string): TimelineGap => ({
     kind,
     error: new SnapshotError(code, fact, { subject: storage.name, path: name, advice }),
   });
-  const advice =
-    lacksManifest(snapshot)
-      ? `find out who has stored it. If it was your daemon, choose it with --snapshot ${name}`
-      : "check this host's permissions and trusted keys, and who can write to the destination";
+  const advice = lacksManifest(snapshot)
+    ? `find out who has stored it. If it was your daemon, choose it with --snapshot ${name}`
+    : "check this host's permissions and trusted keys, and who can write to the destination";
 
   if (isFromOtherCluster(snapshot, clusterId))
     return toGap('other cluster', 'suspicious', `is ${state}: ${why}`);

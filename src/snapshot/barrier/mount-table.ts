@@ -149,9 +149,7 @@ export class MountTable {
     const moved = mounts.filter(({ path, entry }) => path !== this.pathsByUuid.get(entry.uuid));
     for (const { path } of moved) {
       const rivals = mounts.filter((mount) => mount.path.startsWith(path) || path.startsWith(mount.path));
-      const latest = [...laterPaths.keys()].find((uuid) =>
-        rivals.some(({ entry }) => entry.uuid === uuid),
-      );
+      const latest = [...laterPaths.keys()].find((uuid) => rivals.some(({ entry }) => entry.uuid === uuid));
       for (const { entry } of rivals) if (entry.uuid !== latest) replacedMounts.add(entry.uuid);
     }
     for (const { prefix, entry } of mounts) if (replacedMounts.has(entry.uuid)) this.mounts.delete(prefix);
@@ -204,7 +202,13 @@ export class MountTable {
     const isKvV2 = isKv && version === '2';
     if (isKvV2 && typeof storageId !== 'string') throw unknownFormatError(key);
     const kvV2Prefix = isKvV2 ? `${prefix}${storageId}/` : undefined;
-    this.mounts.set(prefix, { path: this.#history.laterPaths.get(uuid) ?? path, type, kvV2Prefix, prefix, entry });
+    this.mounts.set(prefix, {
+      path: this.#history.laterPaths.get(uuid) ?? path,
+      type,
+      kvV2Prefix,
+      prefix,
+      entry,
+    });
   }
 }
 

@@ -17,7 +17,7 @@ import { type OnRecord, readValue } from '../archive/archive-contents.ts';
 import { type Barrier, openBarrier, type SealedArchive, unknownFormatError } from './barrier.ts';
 import { replaceKms, type UnsealKeys } from './emergency-kit.ts';
 import { decodeKvValue, KvMetadata, type SecretVersion } from './kv-records.ts';
-import { type MountHistory, type Mount, MountTable } from './mount-table.ts';
+import { type Mount, type MountHistory, MountTable } from './mount-table.ts';
 import { findSealedNamespace, formatUnsealCommand } from './sealed-namespaces.ts';
 
 /** A KV secret, a transit key or a policy. */

@@ -29,8 +29,7 @@ export async function checkHistory(node: VaultNode, history: History): Promise<P
     const args = [...commandFor(model, await clusterNameOf(node)), ...cluster.commonFlags];
     const prediction = predict(model);
     const output = await checkCommand(model, cluster, [...args, ...beforeFlag(model, cluster)], prediction);
-    if (prediction.outcome === 'refused' || prediction.outcome === 'earlier loss')
-      await checkPrintedCommand(model, cluster, args, output);
+    if (prediction.outcome === 'refused') await checkPrintedCommand(model, cluster, args, output);
     return prediction;
   } finally {
     if (emptyNode) await removeVault(emptyNode);

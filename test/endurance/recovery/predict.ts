@@ -118,13 +118,13 @@ function predictFolder(model: Model, { snapshots }: View, folder: string): Predi
 
     // KV version 1 does not show whether the survivors are from an earlier recovery.
     if (model.history.kvVersion === 1 && survivors.length > 0) return { outcome: 'refused' };
-    if (survivors.some(({ seen, live }) => wasCreatedAgain(seen, live)))
-      return { outcome: 'refused' };
+    if (survivors.some(({ seen, live }) => wasCreatedAgain(seen, live))) return { outcome: 'refused' };
     if (missing.some(([name, { value }]) => value < lastSeenValue(model, snapshots, name)))
       return { outcome: 'refused' };
     return { outcome: 'recovered', source, writes: new Map(missing), canUndelete };
   }
-  return { outcome: 'nothing to do', canUndelete };
+  const isInVault = [...(model.engine?.secrets.keys() ?? [])].some((name) => name.startsWith(folder));
+  return { outcome: isInVault ? 'nothing to do' : 'not found', canUndelete };
 }
 
 function wasCreatedAgain(seen: Version, live: readonly Version[]): boolean {
@@ -134,7 +134,7 @@ function wasCreatedAgain(seen: Version, live: readonly Version[]): boolean {
 /** A disabled engine is like a folder that has lost everything, but it also comes back if it was always empty. */
 function predictEngine(model: Model, view: View): Prediction {
   const prediction = predictFolder(model, view, '');
-  if (prediction.outcome !== 'nothing to do') return prediction;
+  if (prediction.outcome !== 'not found') return prediction;
   const hasExisted = view.snapshots.some((snapshot) => engineIn(snapshot, model));
   return { outcome: hasExisted ? 'recovered' : 'not found' };
 }
@@ -177,7 +177,10 @@ function engineIn(snapshot: ModelSnapshot, model: Model): ModelEngine | undefine
   const lastAtPath = sightings
     .filter((engine) => engine === sightings.findLast(({ id }) => id === engine.id))
     .filter(({ mount }) => mount === model.mount);
-  const rivalsIn = ({ engines }: ModelSnapshot) => lastAtPath.flatMap(({ id }) => engines.filter((engine) => engine.id === id));
-  const replaced = snapshots.filter(({ index }) => index >= snapshot.index).flatMap((later) => rivalsIn(later).slice(0, -1));
+  const rivalsIn = ({ engines }: ModelSnapshot) =>
+    lastAtPath.flatMap(({ id }) => engines.filter((engine) => engine.id === id));
+  const replaced = snapshots
+    .filter(({ index }) => index >= snapshot.index)
+    .flatMap((later) => rivalsIn(later).slice(0, -1));
   return rivalsIn(snapshot).findLast((engine) => replaced.every(({ id }) => id !== engine.id));
 }

@@ -22,7 +22,7 @@ export type EngineType = keyof typeof ENGINES;
 
 /** The paths that a recovery can always request, because they contain no name from a snapshot. */
 const FIXED_PATHS =
-  /^(sys\/(seal-status|leader|mounts|capabilities-self|ha-status|remount|remount\/status\/[\w-]+|plugins\/reload\/backend|plugins\/catalog\/secret\/ssh|raw\/core|policies\/acl\/|storage\/raft\/snapshot)|auth\/token\/lookup-self)$/;
+  /^(sys\/(seal-status|leader|mounts|internal\/ui\/mounts|capabilities-self|ha-status|remount|remount\/status\/[\w-]+|plugins\/reload\/backend|plugins\/catalog\/secret\/ssh|raw\/core|policies\/acl\/|storage\/raft\/snapshot)|auth\/token\/lookup-self)$/;
 
 let mountCount = 0;
 

@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { SnapshotError } from '../../../src/errors.ts';
-import { type Circumstances, decide, type Gap } from '../../../src/recovery/select/decide.ts';
+import { type Circumstances, decide, type TimelineGap } from '../../../src/recovery/select/decide.ts';
 import { describeCopies } from '../../../src/recovery/select/timeline.ts';
 import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
@@ -24,7 +24,7 @@ const STATES = {
 type State = keyof typeof STATES;
 
 /** Returns the gaps at a destination that has snapshots in these states, and an older one that is intact. */
-function gapsOf(states: readonly State[], missing: readonly string[] = []): readonly Gap[] {
+function gapsOf(states: readonly State[], missing: readonly string[] = []): readonly TimelineGap[] {
   const snapshots = [...states, 'intact' as const].map((state, index) => {
     const time = new Date(Date.UTC(2026, 0, 1, 12 - index)).toISOString();
     return { name: state, taken_at: time, stored_at: time, size: 10, ...STATES[state] } as StoredSnapshot;
@@ -65,7 +65,7 @@ describe('a pod', () => {
     expect(decide(gapsOf(['truncated', 'marked']), POD)).toEqual({ action: 'use' });
   });
 
-  const unreachable: Gap = {
+  const unreachable: TimelineGap = {
     kind: 'unreadable',
     error: new SnapshotError('storage_unavailable', 'far: unreachable'),
   };

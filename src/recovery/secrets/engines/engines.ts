@@ -101,7 +101,9 @@ export function planEngine(recovery: Recovery, live: LiveCluster, engine: Engine
       const action = `writes ${withNamespace(live, path)} from ${snapshot.name} to ${live.server.address}`;
       writeAuditLog(`${action} with sys/raw`, recovery.host);
     }
-    const writeCaveats = needsRaw ? await writeRecords(live, engine) : await writeEngine(recovery, live, engine);
+    const writeCaveats = needsRaw
+      ? await writeRecords(live, engine)
+      : await writeEngine(recovery, live, engine);
     for (const caveat of writeCaveats) caveats.push(caveat);
   };
   return {

@@ -11,7 +11,11 @@ import type { Caveat, Difference } from '../difference.ts';
 import { isNameRejected, type LiveCluster } from '../live-cluster.ts';
 import { ENGINE_TIMEOUT_MS, type Engine, enableEngine } from './engine.ts';
 
-export async function writeEngine({ formatCommand }: Recovery, live: LiveCluster, { path, mount, secrets, snapshot }: Engine) {
+export async function writeEngine(
+  { formatCommand }: Recovery,
+  live: LiveCluster,
+  { path, mount, secrets, snapshot }: Engine,
+) {
   const { server } = live;
   const folder = mount.type === 'transit' ? `${path}keys/` : path;
   await enableEngine(live, path, mount);

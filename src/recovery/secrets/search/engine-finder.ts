@@ -66,9 +66,7 @@ export class EngineFinder implements Finder {
     const gaps = items.flatMap(([fullPath, secret]) => findNewerVersion(this.#context, fullPath, secret));
     // An empty engine is only the result because no older snapshot had more, so each skipped one matters.
     if (items.length === 0 && !needsSysRaw({ mount })) gaps.push(...sources.walk.listSkipped());
-    // The command in a refusal only reads this snapshot, which does not show where the engine was moved later.
-    const formerPath = reader.mounts.get(mount.entry.uuid)!.slice(withNamespace(live, '').length);
-    const refusal = await sources.findRefusal(recovery, live, snapshot, { path: formerPath, gaps });
+    const refusal = await sources.findRefusal(recovery, live, snapshot, { path, gaps });
     if (refusal) return [{ path, state: 'missing', takenAt, refusal }];
     const { product } = await live.server.describe();
     this.engine = { path, mount, snapshot, secrets: new Map(items), ...splitRecords(records, product) };

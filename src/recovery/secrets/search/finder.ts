@@ -4,7 +4,7 @@ import { formatTime } from '../../../base/units.ts';
 import { SnapshotError } from '../../../errors.ts';
 import type { VersionStamp } from '../../../vault/kv.ts';
 import type { Recovery } from '../../recovery.ts';
-import type { Gap } from '../../select/decide.ts';
+import type { TimelineGap } from '../../select/decide.ts';
 import type { Caveat, Difference } from '../difference.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import type { DecryptedSnapshot } from './history-reader.ts';
@@ -32,7 +32,10 @@ export interface SearchContext {
 }
 
 /** Whether `version` was written before `other`. Items without versions are never older. */
-export function wasWrittenBefore(version: VersionStamp | undefined, other: VersionStamp | undefined): boolean {
+export function wasWrittenBefore(
+  version: VersionStamp | undefined,
+  other: VersionStamp | undefined,
+): boolean {
   if (!version || !other) return false;
   const differenceMs = version.createdAt.getTime() - other.createdAt.getTime();
   return differenceMs === 0 ? version.number < other.number : differenceMs < 0;
@@ -43,7 +46,7 @@ export function findNewerVersion(
   { latestVersions, sources }: SearchContext,
   fullPath: string,
   { version, lostVersion }: Pick<Difference, 'version' | 'lostVersion'>,
-): readonly Gap[] {
+): readonly TimelineGap[] {
   // With `--before`, the operator has chosen to ignore what only Vault knows.
   const known = [sources.walk.request.before ? undefined : lostVersion, latestVersions.get(fullPath)];
   const newer = known.find((candidate) => wasWrittenBefore(version, candidate));

@@ -6,11 +6,11 @@
 // passing a snapshot that an earlier run might have used is the operator's choice.
 
 import { formatCount, formatTime } from '../../../base/units.ts';
-import * as kv from '../../../vault/kv.ts';
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
 import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
+import * as kv from '../../../vault/kv.ts';
+import type { TimelineGap } from '../../select/decide.ts';
 import type { Snapshot } from '../../select/read-snapshot.ts';
-import type { Gap } from '../../select/decide.ts';
 import { compareWithLive, existedAt } from '../compare-with-live.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import { withNamespace } from '../live-cluster.ts';
@@ -19,8 +19,8 @@ import {
   explainIncompleteSearch,
   type Finder,
   findNewerVersion,
-  wasWrittenBefore,
   type SearchContext,
+  wasWrittenBefore,
 } from './finder.ts';
 import type { DecryptedSnapshot } from './history-reader.ts';
 
@@ -88,7 +88,11 @@ export class FolderFinder implements Finder {
     }
     const createdAt = this.#creationTimes.get(path);
     if (createdAt && createdAt <= version.createdAt) return 'none';
-    const [compared] = await compareWithLive(this.#request, { takenAt, secrets: new Map([[fullPath, secret]]) }, live);
+    const [compared] = await compareWithLive(
+      this.#request,
+      { takenAt, secrets: new Map([[fullPath, secret]]) },
+      live,
+    );
     return createdAt && compared?.state === 'same' ? 'evident' : 'possible';
   }
 
@@ -100,7 +104,7 @@ export class FolderFinder implements Finder {
       isMissing(item) ? item : { ...item, write: undefined },
     );
     const source = this.#source;
-    if (!source) return [...differences, ...(await this.#explainGaps())];
+    if (!source) return [...differences, ...(await this.#explainNothingMissing())];
 
     const missing = [...this.#differences].filter(([, item]) => isMissing(item));
     const gaps = missing.flatMap(([fullPath, item]) => findNewerVersion(this.#context, fullPath, item));
@@ -116,19 +120,27 @@ export class FolderFinder implements Finder {
     }));
   }
 
-  /** Nothing was found, so this says where the search could not look. */
-  async #explainGaps(): Promise<readonly Difference[]> {
-    const { recovery, sources } = this.#context;
-    const { targetPath: path } = this.#request;
-    const incomplete = await explainIncompleteSearch(this.#context, path);
-    if (!incomplete) return [];
-    if (this.#differences.size === 0) return [incomplete];
+  /** Reports a folder that has never existed, and any snapshots that the search could not see. */
+  async #explainNothingMissing(): Promise<readonly Difference[]> {
+    const { recovery, live, sources } = this.#context;
+    const { path: sourcePath, targetPath: path } = this.#request;
+    const isKnown =
+      this.#differences.size > 0 || (await kv.isFolder(await kv.requireEngine(live, sourcePath), sourcePath));
+    if (!isKnown) return [(await explainIncompleteSearch(this.#context, path)) ?? { path, state: 'gone' }];
 
+    const [gap] = await sources.walk.findGaps(recovery);
+    if (!gap) return [];
     // A complete folder is only in doubt if there might be a newer snapshot, not because of an unreadable old one.
     const [newer] = await sources.walk.findGaps(recovery, this.#latest);
-    const { error } = newer ?? (await sources.walk.findGaps(recovery))[0]!;
+    const { error } = newer ?? gap;
     const message = `nothing is missing compared with these snapshots, but the search is incomplete: ${error.message}`;
-    return [{ path, state: 'same', caveats: [{ subject: path, message, fix: error.advice, ...(newer && { code: 'refused' }) }] }];
+    return [
+      {
+        path,
+        state: 'same',
+        caveats: [{ subject: path, message, fix: error.advice, ...(newer && { code: 'refused' }) }],
+      },
+    ];
   }
 
   /** If the latest loss is known to be undone, leaving the earlier one alone is no failure. */
@@ -155,7 +167,7 @@ function isMissing({ state }: Difference): boolean {
   return state === 'missing';
 }
 
-function describeEarlierLoss(folder: string, count: number): Gap {
+function describeEarlierLoss(folder: string, count: number): TimelineGap {
   const fact = `someone has deleted ${formatCount(count, 'item')} from ${folder} since, perhaps on purpose`;
   const advice = 'to recover only some of them, name their paths';
   return { kind: 'newer state', error: new SnapshotError('refused', fact, { advice }) };

@@ -19,7 +19,7 @@ export interface DecryptedSnapshot extends SnapshotSecrets {
 }
 
 /** The paths to read, with their namespace. Those of disabled engines are in both lists. */
-interface WantedPaths {
+export interface WantedPaths {
   readonly paths: readonly string[];
   readonly engines: readonly string[];
 }
@@ -136,7 +136,6 @@ export class HistoryReader implements MountHistory {
     const { onProgress, end } = recovery.progress.start('searching older snapshots', 'background');
     const readCopy = async (candidate: Candidate) => {
       const result = await read(candidate, (bytes) => onProgress(doneBytes + bytes, totalBytes));
-      result.reader.requireReadable();
       doneBytes += candidate.size;
       return result;
     };

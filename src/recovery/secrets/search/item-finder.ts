@@ -1,5 +1,5 @@
 import { SnapshotError } from '../../../errors.ts';
-import type { Gap } from '../../select/decide.ts';
+import type { TimelineGap } from '../../select/decide.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
 import { withNamespace } from '../live-cluster.ts';
@@ -7,8 +7,8 @@ import {
   explainIncompleteSearch,
   type Finder,
   findNewerVersion,
-  wasWrittenBefore,
   type SearchContext,
+  wasWrittenBefore,
 } from './finder.ts';
 import type { DecryptedSnapshot } from './history-reader.ts';
 
@@ -62,7 +62,7 @@ export class ItemFinder implements Finder {
   }
 }
 
-function describeCurrentValue(): Gap {
+function describeCurrentValue(): TimelineGap {
   const error = new SnapshotError('refused', 'Vault has another value now', {
     advice: 'check whether that value is wrong',
   });

@@ -25,11 +25,16 @@ export async function findLostKeyVersions(
     return secret?.kind === 'transit key' && secret.value ? parseKeyBackup(secret.value.reveal()) : undefined;
   };
   // This reads all snapshots, so it skips a folder in which the lost key was already found.
-  const resolved = requests.filter(({ path }) => differences.some((item) => item.write && matchesWantedPath(item.path, path)));
+  const resolved = requests.filter(({ path }) =>
+    differences.some((item) => item.write && matchesWantedPath(item.path, path)),
+  );
   /** The state of each key in the oldest snapshot that was read so far. */
   const followed = new Map<string, StoredKey>();
   for (const { path, state } of differences) {
-    const key = state === 'same' && !resolved.some((request) => matchesWantedPath(path, request.path)) ? keyIn(first, path) : undefined;
+    const key =
+      state === 'same' && !resolved.some((request) => matchesWantedPath(path, request.path))
+        ? keyIn(first, path)
+        : undefined;
     if (key) followed.set(path, key);
   }
   if (followed.size === 0 || walk.request.snapshot) return [];

@@ -13,13 +13,14 @@ import { SnapshotError } from '../../../errors.ts';
 import type { VersionStamp } from '../../../vault/kv.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { Snapshot } from '../../select/read-snapshot.ts';
+import { TimelineWalk } from '../../select/timeline-walk.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
 import { checkEngines } from '../engines/engines.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { EngineFinder } from './engine-finder.ts';
 import type { Finder } from './finder.ts';
 import { FolderFinder } from './folder-finder.ts';
-import { type DecryptedSnapshot, HistoryReader } from './history-reader.ts';
+import { type DecryptedSnapshot, HistoryReader, type WantedPaths } from './history-reader.ts';
 import { ItemFinder } from './item-finder.ts';
 import { findLostKeyVersions } from './key-history.ts';
 import type { SourceCheck } from './source-check.ts';
@@ -40,8 +41,7 @@ export async function searchSnapshots(
   const itemPaths = items.map(({ path }) => withNamespace(live, path));
   const enginePaths = engines.map((path) => withNamespace(live, path));
   const wanted = { paths: [...itemPaths, ...enginePaths], engines: enginePaths };
-  const history = await HistoryReader.open(recovery, live, sources.walk, wanted);
-  const first = await history.readFirst(snapshot);
+  const { history, first } = await openHistory(recovery, live, snapshot, sources.walk, wanted);
   refuseWrongPaths(first, itemPaths);
   await sources.confirmAuthentic(recovery, live, first);
 
@@ -81,6 +81,31 @@ export async function searchSnapshots(
   for (const lostKey of await findLostKeyVersions(context, first, items, [...differences.values()]))
     differences.set(lostKey.path, lostKey);
   return [...differences.values()].map((difference) => explainMove(difference, history, live));
+}
+
+/**
+ * Reads the first snapshot. If the operator has named it, and it has no engine for one of the paths, the engine
+ * might have been moved and disabled since. Only the later snapshots can show that, so they are read, too.
+ */
+async function openHistory(
+  recovery: Recovery,
+  live: LiveCluster,
+  snapshot: Snapshot,
+  walk: TimelineWalk,
+  wanted: WantedPaths,
+) {
+  const history = await HistoryReader.open(recovery, live, walk, wanted);
+  const first = await history.readFirst(snapshot);
+  const mountPaths = [...first.reader.mounts].map(([uuid, path]) => history.laterPaths.get(uuid) ?? path);
+  const hasAllEngines = wanted.paths.every((path) =>
+    mountPaths.some((mountPath) => path.startsWith(mountPath)),
+  );
+  if (hasAllEngines || !walk.request.snapshot || !snapshot.destination) return { history, first };
+
+  const walkFromLatest = await TimelineWalk.start(recovery, { purpose: 'inspect' }, 'items');
+  const wholeHistory = await HistoryReader.open(recovery, live, walkFromLatest, wanted);
+  for await (const { takenAt } of wholeHistory.skim()) if (takenAt <= snapshot.takenAt) break;
+  return { history: wholeHistory, first: await wholeHistory.readFirst(snapshot) };
 }
 
 /** Throws if the snapshot shows that a path is not what the operator takes it for. */

@@ -2,7 +2,7 @@ import type { SnapshotError } from '../../../errors.ts';
 import type { Recovery } from '../../recovery.ts';
 import { describeOtherCluster } from '../../restore/target.ts';
 import { confirmNotReplayed } from '../../select/choose.ts';
-import type { Gap } from '../../select/decide.ts';
+import type { TimelineGap } from '../../select/decide.ts';
 import type { Snapshot } from '../../select/read-snapshot.ts';
 import type { TimelineWalk } from '../../select/timeline-walk.ts';
 import { findSignOfClone } from '../../select/warning-signs.ts';
@@ -73,7 +73,7 @@ export class SourceCheck {
     recovery: Recovery,
     live: LiveCluster,
     snapshot: Snapshot,
-    item: { readonly path: string; readonly gaps: readonly Gap[] },
+    item: { readonly path: string; readonly gaps: readonly TimelineGap[] },
   ): Promise<SnapshotError | undefined> {
     if (!this.#authentic.has(snapshot.summary.sha256)) {
       const checked = await confirmNotReplayed(recovery, this.walk, snapshot);
@@ -82,7 +82,9 @@ export class SourceCheck {
       await this.confirmAuthentic(recovery, live, await authenticateSnapshot(recovery, checked));
     }
     if (snapshot.manifest?.reason === 'before a restore')
-      recovery.print(`${item.path}: found in ${snapshot.name}, which has the state from right before a restore`);
+      recovery.print(
+        `${item.path}: found in ${snapshot.name}, which has the state from right before a restore`,
+      );
     return await this.walk.findRefusal(recovery, snapshot, item);
   }
 }

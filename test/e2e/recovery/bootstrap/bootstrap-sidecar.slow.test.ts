@@ -193,7 +193,9 @@ itConcurrent('waits for an unreachable bucket, and takes no older snapshot if a 
   const sidecar = await startSidecar(node.address, [node.address], destinations);
   await sidecar.line(/^vault-snapshotd: aws: /);
   refusedPaths = new RegExp(`${latestName}$`);
-  await sidecar.line(new RegExp(`^vault-snapshotd: aws: ${latestName}: .*the server is still empty`));
+  await sidecar.line(
+    new RegExp(`^vault-snapshotd: .* might be outdated: aws: ${latestName}: .*the server is still empty`),
+  );
   expect(await isInitialized(node)).toBe(false);
   refusedPaths = /^$/;
   await sidecar.line(/^restored/);

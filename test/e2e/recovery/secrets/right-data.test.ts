@@ -258,7 +258,10 @@ describe('a folder', () => {
     await put('db', 'value');
     const damaged = [await host.take(), await host.take()][index]!;
     await writeFile(join(host.destination, damaged), 'short');
-    expect(await recover(`${mount}/`)).toMatchObject({ code, problems: [{ message: expect.stringContaining(damaged) }] });
+    expect(await recover(`${mount}/`)).toMatchObject({
+      code,
+      problems: [{ message: expect.stringContaining(damaged) }],
+    });
   });
 
   it('is searched in older snapshots, even if Vault can undelete one of its secrets', async () => {

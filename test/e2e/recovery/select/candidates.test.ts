@@ -77,6 +77,9 @@ it('finds the latest snapshot even if an attacker has added 60,000 newer files',
 });
 
 it('leaves out none of the many snapshots that another tool has stored', async () => {
-  const names = Array.from({ length: 300 }, (_, hour) => `raft_snapshot-${Date.UTC(2026, 0, 1, hour)}000000.snap`);
+  const names = Array.from(
+    { length: 300 },
+    (_, hour) => `raft_snapshot-${Date.UTC(2026, 0, 1, hour)}000000.snap`,
+  );
   expect(await findCandidates([foreignDestination(names)])).toHaveLength(300);
 });

@@ -40,10 +40,11 @@ it('reveals neither a recovered secret nor an unseal key in output, logs or file
   await mountSecret(vault);
   await vault.write('app/secret', { value });
   const fixture = await createRecoveryFixture(vault, { log: { level: 'debug' } });
-  await fixture.take();
+  const name = await fixture.take();
   await vault.write('app/secret', { value: 'wrong' });
 
-  const output = await fixture.call(['recover', 'app/secret', '--yes', '--json', '--config', fixture.config]);
+  const flags = ['--snapshot', name, '--yes', '--json', '--config', fixture.config];
+  const output = await fixture.call(['recover', 'app/secret', ...flags]);
 
   expect(await secretOf(vault), output.stderr).toBe(value);
   const files = await filesBelow(fixture.state, fixture.destination);

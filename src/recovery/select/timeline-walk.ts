@@ -187,7 +187,8 @@ export class TimelineWalk {
     const gaps = [...new Set([...(await this.findGaps(recovery, snapshot)), ...(item?.gaps ?? [])])];
     const isNamed = Boolean(this.request.snapshot);
     const decision = decide(gaps, { purpose, isNamed, canAsk: confirm !== undefined });
-    const describe = ({ error }: TimelineGap) => `${name}: might be outdated: ${error.message}`;
+    const describe = ({ kind, error }: TimelineGap) =>
+      `${name}: might be outdated: ${kind === 'damaged' ? `a newer snapshot is damaged (${error.message})` : error.message}`;
     const warnings = limitGaps(gaps).map(describe);
     if (decision.action === 'use') {
       for (const warning of warnings) print(warning);
@@ -199,12 +200,12 @@ export class TimelineWalk {
     const objection = warnings.join('\n');
     if (decision.action === 'ask' && !this.#answers.has(objection)) {
       for (const warning of warnings) print(warning);
-      print(`fix: ${adviseOnGap(decision.gap)}`);
+      print(`fix: ${adviseOnGap(decision.gap)}. Or use the snapshot from ${formatTime(takenAt)}`);
       this.#answers.set(objection, await confirm!(`Use ${name} anyway?`));
     }
     if (this.#answers.get(objection)) return undefined;
     const command = recovery.formatCommand(name, item?.path);
-    const advice = `${adviseOnGap(decision.gap)}. To use the data from ${formatTime(takenAt)} anyway, run: ${command}`;
+    const advice = `${adviseOnGap(decision.gap)}. To use the snapshot from ${formatTime(takenAt)} anyway, run: ${command}`;
     return new SnapshotError('refused', describe(decision.gap), { advice });
   }
 }

@@ -5,7 +5,7 @@
 // done, because Vault shows that a secret was created again. Other items have no such trace. So for them,
 // passing a snapshot that an earlier run might have used is the operator's choice.
 
-import { formatCount, formatTime } from '../../../base/units.ts';
+import { formatTime } from '../../../base/units.ts';
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
 import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
 import * as kv from '../../../vault/kv.ts';
@@ -108,7 +108,7 @@ export class FolderFinder implements Finder {
 
     const missing = [...this.#differences].filter(([, item]) => isMissing(item));
     const gaps = missing.flatMap(([fullPath, item]) => findNewerVersion(this.#context, fullPath, item));
-    if (this.#earlierRun !== 'none') gaps.push(describeEarlierLoss(targetPath, missing.length));
+    if (this.#earlierRun !== 'none') gaps.push(describeEarlierLoss(missing.map(([, item]) => item.path)));
     const refusal = await sources.findRefusal(recovery, live, source.snapshot, { path, gaps });
 
     const caveat = refusal ? this.#describeRefusal(refusal) : describeOlderLosses(targetPath, source.takenAt);
@@ -167,8 +167,11 @@ function isMissing({ state }: Difference): boolean {
   return state === 'missing';
 }
 
-function describeEarlierLoss(folder: string, count: number): TimelineGap {
-  const fact = `someone has deleted ${formatCount(count, 'item')} from ${folder} since, perhaps on purpose`;
+const MAX_LISTED_PATHS = 5;
+
+function describeEarlierLoss(paths: readonly string[]): TimelineGap {
+  const more = paths.length > MAX_LISTED_PATHS ? ` and ${paths.length - MAX_LISTED_PATHS} more` : '';
+  const fact = `someone has deleted ${paths.slice(0, MAX_LISTED_PATHS).join(', ')}${more} since, perhaps on purpose`;
   const advice = 'to recover only some of them, name their paths';
   return { kind: 'newer state', error: new SnapshotError('refused', fact, { advice }) };
 }

@@ -24,6 +24,8 @@ export interface VersionHistory {
   first_seen: string | undefined;
   /** The number of snapshots in which this is the current version. */
   snapshots: number;
+  /** The name of the snapshot from `last_seen`. With it, `--snapshot` recovers this version. */
+  name?: string;
 }
 
 /**
@@ -41,12 +43,13 @@ export async function listVersions(
   const missingSince = new Map<string, Date>();
   const seenPaths = new Set<string>();
   const history = await HistoryReader.open(recovery, live, walk, { paths, engines: [] });
-  for await (const { takenAt, secrets } of history.skim()) {
+  for await (const { name: snapshotName, takenAt, secrets } of history.skim()) {
     for (const path of paths) {
       if ([...secrets.keys()].some((name) => matchesWantedPath(name, path))) seenPaths.add(path);
       else if (!seenPaths.has(path)) missingSince.set(path, takenAt);
     }
-    for (const [path, secret] of secrets) recordVersions(versions, path, secret, takenAt);
+    for (const [path, secret] of secrets)
+      recordVersions(versions, path, secret, { name: snapshotName, takenAt });
   }
   return { versions: [...versions.values()], missingSince, gaps: await walk.findGaps(recovery) };
 }
@@ -56,7 +59,7 @@ function recordVersions(
   histories: Map<string, VersionHistory>,
   path: string,
   secret: StoredSecret,
-  takenAt: Date,
+  { name, takenAt }: { readonly name: string; readonly takenAt: Date },
 ): void {
   // A policy or a secret in KV version 1 has no versions. Treat it as a single version, which is identified
   // by the hash of its value (`fingerprint`).
@@ -81,6 +84,7 @@ function recordVersions(
     if (!isCurrentVersion) continue;
     history.first_seen = takenAt.toISOString();
     history.last_seen ??= history.first_seen;
+    history.name ??= name;
     history.snapshots += 1;
   }
 }

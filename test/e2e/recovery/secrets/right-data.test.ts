@@ -183,6 +183,20 @@ it('finds the last value in the safety snapshot of a restore', async () => {
   expect((await recover(`${mount}/db`, '--versions')).rows).toHaveLength(2);
 });
 
+it('names the snapshot with a value that a restore has rolled back', async () => {
+  const { mount, host, put, served, recover } = await createFixture();
+  await put('db', 'old');
+  await host.take();
+  await put('db', 'new');
+  expect((await runRestore(host, '--confirm', clusterName)).code).toBe(0);
+
+  expect((await recover(`${mount}/db`)).problems[0]?.fix).toContain('--versions');
+  const { rows } = await recover(`${mount}/db`, '--versions');
+  await recover(`${mount}/db`, '--snapshot', String(rows.find(({ version }) => version === 2)?.name));
+
+  expect(await served('db')).toBe('new');
+});
+
 it('does not take a snapshot that is stored during the command for one on another node', async () => {
   const canary = 'birds/canary';
   await node.write('sys/mounts/birds', { type: 'kv' });

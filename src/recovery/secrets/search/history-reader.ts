@@ -72,6 +72,12 @@ export class HistoryReader implements MountHistory {
     return history;
   }
 
+  /** Lets the next snapshot show each mount under the path that it had then. */
+  forgetMoves(): void {
+    this.laterPaths.clear();
+    this.replacedMounts.clear();
+  }
+
   /** Decrypts the snapshot with which the search begins, and throws unless it is authentic. */
   async readFirst(verified: Snapshot) {
     const options = { ...this.#wanted, mountHistory: this };

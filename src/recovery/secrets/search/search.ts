@@ -84,8 +84,8 @@ export async function searchSnapshots(
 }
 
 /**
- * Reads the first snapshot. If the operator has named it, and it has no engine for one of the paths, the engine
- * might have been moved and disabled since. Only the later snapshots can show that, so they are read, too.
+ * Reads the first snapshot. A snapshot that the operator has named is their last hope, so if a move of an engine
+ * might hide the paths there, this reads it again in another way.
  */
 async function openHistory(
   recovery: Recovery,
@@ -96,12 +96,21 @@ async function openHistory(
 ) {
   const history = await HistoryReader.open(recovery, live, walk, wanted);
   const first = await history.readFirst(snapshot);
+  if (!walk.request.snapshot) return { history, first };
+
+  // Another engine was moved to this path. Try the one that had the path when the snapshot was taken.
+  if (first.secrets.size === 0 && history.replacedMounts.size > 0) {
+    history.forgetMoves();
+    return { history, first: await history.readFirst(snapshot) };
+  }
+
   const mountPaths = [...first.reader.mounts].map(([uuid, path]) => history.laterPaths.get(uuid) ?? path);
   const hasAllEngines = wanted.paths.every((path) =>
     mountPaths.some((mountPath) => path.startsWith(mountPath)),
   );
-  if (hasAllEngines || !walk.request.snapshot || !snapshot.destination) return { history, first };
+  if (hasAllEngines || !snapshot.destination) return { history, first };
 
+  // The engine might have been moved and then disabled. Only the later snapshots can show that.
   const walkFromLatest = await TimelineWalk.start(recovery, { purpose: 'inspect' }, 'items');
   const wholeHistory = await HistoryReader.open(recovery, live, walkFromLatest, wanted);
   for await (const { takenAt } of wholeHistory.skim()) if (takenAt <= snapshot.takenAt) break;

@@ -304,16 +304,18 @@ describe('an engine that was moved', () => {
     expect((await recover(`${mount}/`)).problems).toMatchObject([{ fix: `write ${moved}/` }]);
   });
 
-  it('to the path of a disabled one never gets an outdated secret from that one', async () => {
+  it('to the path of a disabled one only gets a secret from that one by choice', async () => {
     const { mount, host, put, served, recover } = await createFixture();
     await put('db', 'old');
     await host.take();
     await put('db', 'new');
     const { mount: successor } = await createFixture();
-    await host.take();
+    const name = await host.take();
     await send('DELETE', `sys/mounts/${mount}`);
     await moveEngine(successor, mount);
     expect([(await recover(`${mount}/db`)).code, await served('db')]).toEqual([1, undefined]);
+    await recover(`${mount}/db`, '--snapshot', name);
+    expect(await served('db')).toBe('new');
   });
 
   it('and disabled does not come back with the older data from its old path', async () => {

@@ -130,11 +130,14 @@ function explainNoSnapshot(walk: TimelineWalk): SnapshotError {
   const gaps = walk.listSkipped();
   // If a copy is in an archive tier, such as S3 Glacier, report that error first: the other copies might be
   // damaged, so the operator needs to know how to retrieve the archived copy.
-  const gap =
+  const fault =
     gaps.find(({ error }) => error.code === 'object_cold') ??
-    gaps.find(({ kind }) => kind === 'damaged' || kind === 'unreadable') ??
-    gaps[0];
-  if (gap) return gap.error;
+    gaps.find(({ kind }) => kind === 'damaged' || kind === 'unreadable');
+  if (fault) return fault.error;
+  if (gaps[0]) {
+    const { fact, ...parts } = gaps[0].error.parts;
+    return new SnapshotError('not_found', fact, parts);
+  }
 
   const { snapshot, before } = walk.request;
   const when = before ? ` before ${formatTime(before)}` : '';

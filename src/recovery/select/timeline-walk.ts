@@ -187,8 +187,7 @@ export class TimelineWalk {
     const gaps = [...new Set([...(await this.findGaps(recovery, snapshot)), ...(item?.gaps ?? [])])];
     const isNamed = Boolean(this.request.snapshot);
     const decision = decide(gaps, { purpose, isNamed, canAsk: confirm !== undefined });
-    const describe = ({ kind, error }: TimelineGap) =>
-      `${name}: might be outdated: ${kind === 'damaged' ? `a newer snapshot is damaged (${error.message})` : error.message}`;
+    const describe = (gap: TimelineGap) => `${name}: might be outdated: ${describeTimelineGap(gap)}`;
     const warnings = limitGaps(gaps).map(describe);
     if (decision.action === 'use') {
       for (const warning of warnings) print(warning);
@@ -250,6 +249,10 @@ function printSkipped({ print }: Recovery, gaps: readonly TimelineGap[]): void {
 export function limitGaps(gaps: readonly TimelineGap[]): readonly TimelineGap[] {
   const isUpload = ({ kind }: TimelineGap) => Number(kind === 'being stored');
   return gaps.toSorted((a, b) => isUpload(a) - isUpload(b)).slice(0, MAX_SKIPPED);
+}
+
+function describeTimelineGap({ kind, error }: TimelineGap): string {
+  return kind === 'damaged' ? `a newer snapshot is damaged (${error.message})` : error.message;
 }
 
 export function adviseOnGap({ error }: TimelineGap): string {

@@ -112,7 +112,12 @@ function explainUnusable(
     : "check this host's permissions and trusted keys, and who can write to the destination";
 
   if (isFromOtherCluster(snapshot, clusterId))
-    return toGap('other cluster', 'suspicious', `is ${state}: ${why}`);
+    return toGap(
+      'other cluster',
+      'suspicious',
+      `${why}`,
+      'check "cluster.id", or run "vault-snapshotd list"',
+    );
   if (isInFuture(snapshot, now))
     return toGap('untrusted', 'suspicious', 'is dated in the future', "check this host's clock");
   // The daemon stores the manifest after the snapshot, so a very new snapshot might not have a manifest yet.

@@ -66,6 +66,13 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
     outcome: 'recovered',
     values: [2],
   },
+  'fails for a folder if there is no snapshot before the chosen time': {
+    goal: 'folder',
+    before: { back: 0, isIncluded: false },
+    steps: [write, snapshot],
+    outcome: 'not found',
+    values: [],
+  },
   'follows a moved engine': {
     steps: [write, snapshot, { kind: 'move' }, remove],
     outcome: 'recovered',

@@ -124,7 +124,8 @@ function predictFolder(model: Model, { snapshots }: View, folder: string): Predi
     return { outcome: 'recovered', source, writes: new Map(missing), canUndelete };
   }
   const isInVault = [...(model.engine?.secrets.keys() ?? [])].some((name) => name.startsWith(folder));
-  return { outcome: isInVault ? 'nothing to do' : 'not found', canUndelete };
+  // Without any snapshot, nothing shows that the folder is complete.
+  return { outcome: isInVault && snapshots.length > 0 ? 'nothing to do' : 'not found', canUndelete };
 }
 
 function wasCreatedAgain(seen: Version, live: readonly Version[]): boolean {

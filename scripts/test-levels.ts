@@ -26,6 +26,7 @@ export const CI_VAULT_TESTS = [
   'test/e2e/recovery/restore/restore.test.ts',
   'test/e2e/recovery/bootstrap/bootstrap.test.ts',
   'test/e2e/recovery/drill/drill.test.ts',
+  'test/system/disks/shared-disk.test.ts',
   'test/system/recovery/drill.test.ts',
   'test/system/recovery/aws-kms.test.ts',
 ];

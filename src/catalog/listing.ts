@@ -41,6 +41,8 @@ export const MAX_SNAPSHOTS = 50_000;
 export interface Listing {
   /** The snapshots, latest first. */
   readonly snapshots: readonly StoredSnapshot[];
+  /** The number of snapshots, including those beyond the `limit`. */
+  readonly count: number;
   /** This is set if the listing is incomplete: it leaves out the snapshots from before this time. */
   readonly truncatedBefore: Date | undefined;
   /** The manifests and damage markers whose snapshot does not exist. */
@@ -115,6 +117,7 @@ export async function listSnapshots(
   const cutoffName = lastWithinLimit?.name ?? files.cutoffName;
   return {
     snapshots: snapshots.sort((a, b) => (a.taken_at < b.taken_at ? 1 : -1)),
+    count: latestFirst.length,
     truncatedBefore: cutoffName === undefined ? undefined : takenAt(cutoffName),
     leftovers: findLeftovers(files),
     drills: files.drills,

@@ -18,6 +18,7 @@ import {
   unlessAborted,
   withTimeout,
 } from '../base/async/timeout.ts';
+import type { Disk } from '../base/file-system.ts';
 import { type KeyPrefix, listedKey, type ObjectKey } from '../base/object-key.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toExpectedError } from '../errors.ts';
 import type { GrowingFile } from '../snapshot/receive.ts';
@@ -233,6 +234,12 @@ export class Storage {
     };
   }
 
+  /** Returns undefined if the destination is on another host. */
+  async measureDisk(signal: AbortSignal): Promise<Disk | undefined> {
+    return await this.#call('', signal, async (driver, callSignal) => driver.measureDisk?.(callSignal));
+  }
+
+  /** Returns the free space on another host, or infinity if the destination does not report that. */
   async freeSpace(signal: AbortSignal): Promise<number> {
     const askDriver = async (driver: Driver, callSignal: AbortSignal) => driver.freeSpace?.(callSignal);
     return (await this.#call('', signal, askDriver)) ?? Number.POSITIVE_INFINITY;

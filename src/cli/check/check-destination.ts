@@ -1,13 +1,12 @@
 // This folder has the larger parts of the `check` command. This file tests one destination: it writes, lists,
 // reads and deletes a probe. It returns one line, a *proof*, for each property of the destination, such as
 // access or an object lock. `check-secret-stores.ts` tests the secret stores that the configuration refers
-// to.
+// to, and `check-space.ts` the free space.
 
 import { bestEffort, withTimeout } from '../../base/async/timeout.ts';
-import { requireSpace } from '../../base/file-system.ts';
 import { listSnapshots } from '../../catalog/listing.ts';
 import type { Cluster, Destination } from '../../cluster/cluster.ts';
-import { FIRST_SNAPSHOT_BYTES } from '../../cluster/jobs/prepare.ts';
+import type { ListedDestination } from '../../cluster/space/measure-space.ts';
 import { otherClusterError } from '../../cluster/wrong-cluster.ts';
 import { keepsEverything } from '../../configuration/keys/retention.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
@@ -23,6 +22,13 @@ import type { CheckResult } from '../../vault/check.ts';
 /** Without this timeout, a destination that hangs would keep `check` from printing any results. */
 const DESTINATION_TIMEOUT_MS = 45_000;
 
+export interface CheckedDestination {
+  readonly name: string;
+  readonly results: readonly CheckResult[];
+  /** This is undefined if the destination is not accessible. */
+  readonly listed?: ListedDestination;
+}
+
 /**
  * Tests a destination, and returns a result for each tested property, such as access or an object lock. If
  * the destination is not accessible, returns a single failure.
@@ -31,7 +37,7 @@ export async function checkDestination(
   cluster: Cluster,
   destination: Destination,
   stop: AbortSignal,
-): Promise<readonly CheckResult[]> {
+): Promise<CheckedDestination> {
   const { name } = destination.storage;
   const fact = `no response in ${DESTINATION_TIMEOUT_MS / 1000} s`;
   const timeoutError = () => new SnapshotError('storage_unavailable', fact, { subject: name });
@@ -41,7 +47,7 @@ export async function checkDestination(
     );
   } catch (thrown) {
     const error = withLocation(toExpectedError(thrown, stop), destination);
-    return [{ check: name, proof: 'access', result: 'FAIL', error }];
+    return { name, results: [{ check: name, proof: 'access', result: 'FAIL', error }] };
   }
 }
 
@@ -55,13 +61,15 @@ async function collectProofs(
   cluster: Cluster,
   destination: Destination,
   signal: AbortSignal,
-): Promise<readonly CheckResult[]> {
+): Promise<CheckedDestination> {
   const { name } = destination.storage;
   const { hasConditionalWrites = false } = destination.storage.definition;
   const options = { name: probeName(), triesOverwrite: hasConditionalWrites };
   const access = await probe(destination, options, signal);
   if (!destination.isWriteOnly) requirePermissions(destination, access);
-  if (!access.listError) await checkContents(cluster, destination, signal);
+  const listed = access.listError
+    ? { name, snapshots: [] }
+    : await checkContents(cluster, destination, signal);
   const limitations = await destination.storage.findLimitations(destination.prefix, signal);
 
   const proofs: readonly ProofLine[] = [
@@ -70,7 +78,8 @@ async function collectProofs(
     ...limitations.map(describeLimitation),
     ...(await proveSafeguards(destination, access, signal)),
   ];
-  return proofs.map(({ subject, ...proof }) => ({ check: name, proof: subject, ...proof }));
+  const results = proofs.map(({ subject, ...proof }) => ({ check: name, proof: subject, ...proof }));
+  return { name, results, listed };
 }
 
 function requirePermissions(
@@ -81,13 +90,17 @@ function requirePermissions(
   if (deleteError && staticName === undefined && !keepsEverything(retain)) throw deleteError;
 }
 
-async function checkContents(cluster: Cluster, destination: Destination, signal: AbortSignal): Promise<void> {
+async function checkContents(
+  cluster: Cluster,
+  destination: Destination,
+  signal: AbortSignal,
+): Promise<ListedDestination> {
   const { storage } = destination;
-  const { snapshots } = await listSnapshots(destination, { clusterId: cluster.id, limit: 1 }, signal);
+  // The forecast of the free space only needs the size of the latest two snapshots, and how many there are.
+  const { snapshots, count } = await listSnapshots(destination, { clusterId: cluster.id, limit: 2 }, signal);
   const [latest] = snapshots;
   await refuseOtherCluster(cluster, storage.name, latest && clusterIdOf(latest), signal);
-  const needed = latest?.size ?? FIRST_SNAPSHOT_BYTES;
-  requireSpace(storage.name, 'storage_no_space', await storage.freeSpace(signal), needed);
+  return { name: storage.name, snapshots, count };
 }
 
 /**

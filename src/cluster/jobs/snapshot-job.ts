@@ -12,6 +12,7 @@ import {
   receive,
 } from '../../snapshot/receive.ts';
 import { signManifest } from '../../snapshot/signature.ts';
+import { requireRoom, type Space } from '../../storage/disk-space.ts';
 import { lazily } from '../../storage/storage.ts';
 import { announceSnapshot } from '../canary.ts';
 import type { Cluster, Destination } from '../cluster.ts';
@@ -122,7 +123,7 @@ const MAX_SLOT_HOLD_MS = MINUTE_MS;
 async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
   const { cluster, errors, signal } = run;
   const prepared = await prepare(run);
-  const { destinations, expectedSize } = prepared;
+  const { destinations, expectedSize, spaces } = prepared;
   if (destinations.length === 0) return { stored: [], errors };
 
   const releaseSlot = await cluster.snapshotSlots.take(signal);
@@ -140,8 +141,10 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
     // `lazily` makes sure that this happens only once.
     const announce = lazily(async () => announceSnapshot(cluster, (await snapshot.manifest()).manifest, run));
     const store = async (destination: Destination) => {
+      const space = spaces.find((candidate) => candidate.destination === destination.storage.name);
+      const limited = space?.disk ? limitToSpace(snapshot, space, expectedSize) : snapshot;
       const copy = await progress.track(`${destination.storage.name}: storing ${snapshot.name}`, (onUpload) =>
-        deliver(run, destination, { ...withProgress(snapshot, onUpload), expectedSize }),
+        deliver(run, destination, { ...withProgress(limited, onUpload), expectedSize }),
       );
       if (copy) await announce();
       return copy;
@@ -158,6 +161,29 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
       cluster.log.warn(fields, 'cannot remove the temporary copy of the snapshot');
     });
   }
+}
+
+/**
+ * Checks the space again with the snapshot's real size, which can be far larger than expected. Until that is
+ * known, a copy does not grow beyond the expected size, so that the spool gets its room first.
+ */
+function limitToSpace(snapshot: ReceivedSnapshot, space: Space, expectedSize: number): ReceivedSnapshot {
+  const { file } = snapshot;
+  const requireRoomForAll = async () => requireRoom(space, (await snapshot.manifest()).manifest.stored_bytes);
+  return {
+    ...snapshot,
+    async *read(signal) {
+      let bytes = 0;
+      for await (const chunk of snapshot.read(signal)) {
+        bytes += chunk.length;
+        if (bytes > expectedSize) await requireRoomForAll();
+        yield chunk;
+      }
+      await requireRoomForAll();
+    },
+    // A hard link needs no more space now, but keeps the space that the next run needs for its spool.
+    file: file && { ...file, complete: (signal) => file.complete(signal).then(requireRoomForAll) },
+  };
 }
 
 /**

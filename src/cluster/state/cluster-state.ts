@@ -184,6 +184,16 @@ const CanaryFailureSchema = v.object({
   is_repeated: v.boolean(),
 });
 
+/** The disk of a local destination or, without `destination`, of the spool. */
+const DiskStateSchema = v.object({
+  destination: v.optional(v.string()),
+  free_bytes: v.number(),
+  measured_at: DateString,
+  /** The warning that snapshots will soon stop fitting there. */
+  shortage: v.optional(FailureSchema),
+});
+export type DiskState = Parsed<typeof DiskStateSchema>;
+
 export const ClusterStateSchema = v.object({
   /**
    * When this host last refreshed the state. Before the first refresh, this is the start of the year 1970.
@@ -233,6 +243,7 @@ export const ClusterStateSchema = v.object({
   key_failure: v.optional(FailureSchema),
   /** When the credentials for Vault will stop working, as far as that is known. */
   credentials: v.optional(v.array(CredentialStateSchema)),
+  disks: v.optional(v.array(DiskStateSchema)),
   vault: VaultStateSchema,
   destinations: v.array(DestinationStateSchema),
   /** The jobs that have run at least once, by name. */

@@ -11,6 +11,7 @@ import type { Cluster, Destination, ListingResult } from '../cluster.ts';
 import { tickAfter, withDueTimes } from '../due.ts';
 import { logIfBug } from '../jobs/job.ts';
 import { logSkippedRun } from '../jobs/run-log.ts';
+import { refreshDisks } from '../space/refresh-disks.ts';
 import { findWrongClusterError } from '../wrong-cluster.ts';
 import {
   type ClusterState,
@@ -85,6 +86,9 @@ export async function refreshState(
   ]);
   const key_failure = await checkKeys(cluster, state, signal);
   state = { ...state, leader_tried_at: undefined, destinations: listed, key_failure, credentials };
+  // The forecast compares the free space with the stored snapshots, so both are refreshed together.
+  const hasNewListing = listed.some((destination) => !base.destinations.includes(destination));
+  if (hasNewListing) state = { ...state, disks: await refreshDisks(cluster, state, signal) };
   // Only the leader writes the canary, and a new leader reports its own failures.
   if (role === 'standby' || !cluster.canary) state = { ...state, canary_failures: undefined };
   if (role === 'standby') state = await askLeader(cluster, base, state, signal);

@@ -8,6 +8,7 @@ export function* checkNode(state: ClusterState): Generator<ProblemDraft> {
   yield* checkToken(state);
   yield* checkCredentials(state);
   yield* checkKeys(state);
+  yield* checkDisks(state);
   yield* checkClock(state);
 }
 
@@ -44,6 +45,15 @@ function* checkKeys(state: ClusterState): Generator<ProblemDraft> {
   if (!state.key_failure) return;
   const prefix = `${state.node} cannot sign or encrypt snapshots if it becomes the leader: `;
   yield draftProblem('access', withRetrySteps(state.key_failure, state), { prefix });
+}
+
+function* checkDisks(state: ClusterState): Generator<ProblemDraft> {
+  const prefix = `${state.node} is running out of disk space: `;
+  for (const { destination, shortage } of state.disks ?? []) {
+    if (!shortage) continue;
+    const details = { prefix, ...(destination && { destination }) };
+    yield draftProblem('disk_space', withRetrySteps(shortage, state, 'check'), details);
+  }
 }
 
 function* checkClock({ node, at: checkedAt, vault }: ClusterState): Generator<ProblemDraft> {

@@ -57,6 +57,7 @@ const TOPICS = {
     guide: 'the-configuration-is-invalid',
   },
   damaged: { reportedBy: 'one node', resolvedBy: 'listing', delayMs: 0, guide: 'a-snapshot-is-damaged' },
+  disk_space: { reportedBy: 'each node', resolvedBy: 'listing', delayMs: 0, guide: CAN_WAIT },
   drill: { reportedBy: 'one node', resolvedBy: 'listing', delayMs: 0, guide: CAN_WAIT },
   drill_records: {
     reportedBy: 'one node',

@@ -4,6 +4,7 @@
 import { basename } from 'node:path';
 import { retryFor } from '../../base/async/retry.ts';
 import { bestEffort } from '../../base/async/timeout.ts';
+import { requireSpace } from '../../base/file-system.ts';
 import { joinKey } from '../../base/object-key.ts';
 import { systemClock } from '../../base/time/clock.ts';
 import { MINUTE_MS, WEEK_MS } from '../../base/units.ts';
@@ -143,6 +144,16 @@ async function saveWithoutDaemon(
   let received: ReceivedSnapshot | undefined;
   try {
     received = await receive({ ...incoming, onProgress }, spools, signal);
+    // Before a restore, only Vault's reserve has to stay free. The room for later snapshots can wait.
+    const { stored_bytes } = (await received.manifest()).manifest;
+    const disk = await destination.storage.measureDisk(signal);
+    if (disk)
+      requireSpace(
+        destination.storage.name,
+        'storage_no_space',
+        disk.freeBytes,
+        disk.reserveBytes + stored_bytes,
+      );
     // Ignore a fixed file name that the destination might have (`staticName`). Under that name, the safety
     // snapshot would overwrite the snapshot that we are about to restore.
     const folder = { ...destination, staticName: undefined, signatures };

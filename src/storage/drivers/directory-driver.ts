@@ -5,6 +5,7 @@
 import { dirname, join } from 'node:path/posix';
 import { inParallel, Semaphore } from '../../base/async/parallel.ts';
 import { timedOut, withGracePeriod, withTimeout } from '../../base/async/timeout.ts';
+import type { Disk } from '../../base/file-system.ts';
 import { SnapshotError, throwIfAborted } from '../../errors.ts';
 import { isAbandoned, isLeftover, leftoverName, type Processes } from '../../snapshot/leftover.ts';
 import type { Driver, FileStats, PutOptions } from '../contract.ts';
@@ -50,8 +51,10 @@ export interface FileAccess {
   remove(path: string, signal: AbortSignal): Promise<unknown>;
   /** Creates a directory and its missing parents. Succeeds if the directory exists. */
   makeDirectory(path: string, signal: AbortSignal): Promise<unknown>;
-  /** Returns the free space in bytes. If the directory does not exist yet, measures its nearest parent. */
-  freeSpace(path: string, signal: AbortSignal): Promise<number>;
+  /** Returns a server's free space in bytes. If the directory does not exist yet, measures its nearest parent. */
+  freeSpace?(path: string, signal: AbortSignal): Promise<number>;
+  /** A directory on this host has this method instead of `freeSpace`. */
+  measureDisk?(path: string, signal: AbortSignal): Promise<Disk>;
   close?(): void;
 }
 
@@ -62,6 +65,7 @@ const CLOSE_TIMEOUT_MS = 5_000;
 const BATCH_SIZE = 32;
 
 export function createDirectoryDriver(root: string, files: FileAccess, processes: Processes): Driver {
+  const { freeSpace, measureDisk } = files;
   const pathOf = (key: string) => join(root, key);
   /** A relative path is in the user's home directory, which a URL shows as `/~/`. */
   const urlOf = (path: string) => `${files.origin}${path.startsWith('/') ? '' : '/~/'}${path}`;
@@ -184,7 +188,8 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
 
     stat: (key, signal) => statIfExists(pathOf(key), signal),
     delete: (key, signal) => files.remove(pathOf(key), signal),
-    freeSpace: (signal) => files.freeSpace(root, signal),
+    ...(freeSpace && { freeSpace: (signal) => freeSpace(root, signal) }),
+    ...(measureDisk && { measureDisk: (signal) => measureDisk(root, signal) }),
     close: () => files.close?.(),
 
     /**

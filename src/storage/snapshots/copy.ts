@@ -1,11 +1,17 @@
 // Copies snapshots between destinations. A copy only becomes visible after it was compared with its manifest.
 
 import { retryFor } from '../../base/async/retry.ts';
-import { requireSpace } from '../../base/file-system.ts';
 import type { Clock } from '../../base/time/clock.ts';
 import { MINUTE_MS } from '../../base/units.ts';
 import { hasCode, type SnapshotError, throwIfAborted } from '../../errors.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import {
+  requireRoom,
+  type Space,
+  spaceOfLocalDestination,
+  spaceOfRemoteDestination,
+  spaceOfSpool,
+} from '../disk-space.ts';
 import type { SnapshotFolder } from './folder.ts';
 import { openForCopy, SourceError, storeSnapshot } from './store-snapshot.ts';
 
@@ -27,7 +33,7 @@ export async function copySnapshot(
   { clock, onBytes }: { readonly clock: Clock; onBytes(bytes: number): void },
   signal: AbortSignal,
 ): Promise<SnapshotFolder | SnapshotError> {
-  requireSpace(target.storage.name, 'storage_no_space', await target.storage.freeSpace(signal), size);
+  requireRoom(await measureTarget(target, name, signal), size);
   let firstFailure: SnapshotError | undefined;
   for (const source of from) {
     try {
@@ -42,4 +48,16 @@ export async function copySnapshot(
     }
   }
   return firstFailure!;
+}
+
+/** A local target always leaves room for the spool, because a command cannot be sure where the daemon has it. */
+async function measureTarget({ storage }: SnapshotFolder, name: string, signal: AbortSignal): Promise<Space> {
+  const disk = await storage.measureDisk(signal);
+  if (!disk) return spaceOfRemoteDestination(storage.name, await storage.freeSpace(signal));
+  return spaceOfLocalDestination(
+    storage.name,
+    disk,
+    1,
+    spaceOfSpool(disk, { isEncrypted: name.endsWith('.age') }),
+  );
 }

@@ -23,6 +23,7 @@ export const CASES: Readonly<Record<Topic, FixCases>> = {
   clone: contents.CLONE,
   configuration: node.CONFIGURATION,
   damaged: contents.DAMAGED,
+  disk_space: node.DISK_SPACE,
   drill: jobs.DRILL,
   drill_records: contents.DRILL_RECORDS,
   listen: node.LISTEN,

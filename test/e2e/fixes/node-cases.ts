@@ -11,7 +11,7 @@ import { FakeInfisical, infisicalReference, toEnvFile } from '../../support/fake
 import { closeConnection, respondWith } from '../../support/fakes/web-receiver.ts';
 import { Authority } from '../../support/helpers/certificates.ts';
 import { freePorts } from '../../support/helpers/ports.ts';
-import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { scratchDirectory, smallDisk } from '../../support/helpers/scratch.ts';
 import { readRepositoryFile } from '../../support/repository/root.ts';
 import { appRole, createToken } from '../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
@@ -341,6 +341,23 @@ export const SECRET_STORE: FixCases = [
       return {
         message: 'cannot read a secret',
         steps: { 'add the machine identity to the project': () => store.forbidden.clear() },
+      };
+    },
+  },
+];
+
+export const DISK_SPACE: FixCases = [
+  {
+    name: 'about a disk that is almost full',
+    async cause(fixture) {
+      const disk = await smallDisk(10_000_000);
+      await fixture.startDaemon({ local_storage: { path: disk }, retain: 3 });
+      const ballast = join(disk, 'ballast');
+      await writeFile(ballast, Buffer.alloc(9_000_000));
+      return {
+        message: 'vault-1 is running out of disk space',
+        steps: { 'free up space': () => writeFile(ballast, '') },
+        skips: ['vault-snapshotd prune'],
       };
     },
   },

@@ -218,6 +218,7 @@ describe('check', () => {
           'spool  ok  .* free',
           'local  ok  wrote, listed, read and deleted HOME/local/vault-snapshotd-PROBE',
           ' *ok  refuses to overwrite',
+          ' *ok  .* free.*"retain".*',
           'encryption  ok  off: .*',
           'signatures  ok  off: .*',
           'clock  ok  less than a minute from vault',

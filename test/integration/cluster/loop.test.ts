@@ -316,7 +316,11 @@ describe('a slow destination', () => {
     const { clock, fast, slow, fixture, loop, untilLatestIs } = await startWithSlowDestination();
     await untilLatestIs(fast, '12:00');
     // The disk is full until the slow upload has failed, which releases its spool file.
-    fixture.cluster.spools.freeSpace = async () => (loop.state.jobs.snapshot?.errors.slow ? 10 ** 9 : 0);
+    fixture.cluster.spools.measureDisk = async () => ({
+      id: 'spool',
+      freeBytes: loop.state.jobs.snapshot?.errors.slow ? 10 ** 9 : 0,
+      reserveBytes: 0,
+    });
     await clock.advance(HOUR_MS);
     await untilLatestIs(fast, '13:00');
     expect(timesOfDayIn(slow)).toEqual([]);

@@ -19,7 +19,7 @@ it('reports a full disk and leaves nothing behind', async () => {
     message: expect.stringContaining('ENOSPC'),
   });
   expect(await readdir(join(path, 'snapshots'))).toEqual([]);
-  expect(await open(path).freeSpace(NEVER_ABORTED)).toBeGreaterThan(900_000);
+  expect((await open(path).measureDisk(NEVER_ABORTED))?.freeBytes).toBeGreaterThan(900_000);
 });
 
 it('reports a read-only disk, with the file and a fix', async () => {

@@ -2,9 +2,9 @@ import { constants, type FileHandle, link, lstat, open, opendir, rename, unlink 
 import { dirname } from 'node:path';
 import {
   createFile,
-  freeSpaceAt,
   ignoreMissing,
   makeDirectory,
+  measureDisk,
   syncDirectory,
 } from '../../../base/file-system.ts';
 import { SnapshotError } from '../../../errors.ts';
@@ -13,7 +13,7 @@ import type { FileAccess } from '../directory-driver.ts';
 
 export const CHUNK_BYTES = 256 * 1024;
 
-export function createDiskAccess(root: string): FileAccess {
+export function createDiskAccess(root: string): FileAccess & Required<Pick<FileAccess, 'measureDisk'>> {
   /**
    * Throws if a directory between `root` and `path` is a symbolic link. Otherwise, a user with write access
    * to `root` could make us delete files elsewhere on this host.
@@ -84,7 +84,7 @@ export function createDiskAccess(root: string): FileAccess {
       await makeDirectory(path);
     },
 
-    freeSpace: freeSpaceAt,
+    measureDisk,
   };
 }
 

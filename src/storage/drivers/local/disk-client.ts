@@ -13,6 +13,7 @@ import { type DiskOperation, DiskResponseSchema } from './disk-server.ts';
 
 const StatsSchema = v.optional(v.object({ size: Count, modifiedAt: v.date() }));
 const ListingSchema = v.array(v.object({ name: v.string(), isDirectory: v.boolean() }));
+const DiskSchema = v.object({ id: v.string(), freeBytes: v.number(), reserveBytes: Count });
 const ChunkSchema = v.instance(Uint8Array);
 
 /** Returns file operations that a process of this user carries out. */
@@ -34,7 +35,8 @@ export function createDiskAccessAs(user: User, root: string, host: Host): FileAc
     rename: (from, to, replaces, signal) => call({ name: 'rename', from, to, replaces }, signal),
     remove: (path, signal) => call({ name: 'remove', path }, signal),
     makeDirectory: (path, signal) => call({ name: 'makeDirectory', path }, signal),
-    freeSpace: async (path, signal) => v.parse(v.number(), await call({ name: 'freeSpace', path }, signal)),
+    measureDisk: async (path, signal) =>
+      v.parse(DiskSchema, await call({ name: 'measureDisk', path }, signal)),
     close: () => void current?.then((disk) => disk.stop()),
 
     async *list(path, signal) {

@@ -9,7 +9,10 @@ import { toSnapshotError } from '../../../errors.ts';
 import { CHUNK_BYTES, createDiskAccess, openForReading } from './disk-access.ts';
 
 const OperationSchema = v.variant('name', [
-  v.object({ name: v.picklist(['stat', 'list', 'remove', 'makeDirectory', 'freeSpace']), path: v.string() }),
+  v.object({
+    name: v.picklist(['stat', 'list', 'remove', 'makeDirectory', 'measureDisk']),
+    path: v.string(),
+  }),
   v.object({ name: v.literal('rename'), from: v.string(), to: v.string(), replaces: v.boolean() }),
   // `create` and `open` return a descriptor for the remaining operations.
   v.object({ name: v.picklist(['create', 'open']), path: v.string() }),
@@ -43,7 +46,7 @@ export function createDiskServer(root: string): (request: unknown) => Promise<Di
       case 'stat':
       case 'remove':
       case 'makeDirectory':
-      case 'freeSpace':
+      case 'measureDisk':
         return await disk[operation.name](operation.path, NEVER_ABORTED);
       case 'list':
         return await Array.fromAsync(disk.list(operation.path, NEVER_ABORTED));

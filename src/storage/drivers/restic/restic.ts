@@ -17,7 +17,7 @@ import type { FileHandle } from 'node:fs/promises';
 import { Semaphore } from '../../../base/async/parallel.ts';
 import { NEVER_ABORTED, timedOut, withTimeout } from '../../../base/async/timeout.ts';
 import { fieldOf } from '../../../base/fields.ts';
-import { freeSpaceAt } from '../../../base/file-system.ts';
+import { measureDisk } from '../../../base/file-system.ts';
 import { keyPrefix, type ObjectKey } from '../../../base/object-key.ts';
 import { DAY_MS, WEEK_MS } from '../../../base/units.ts';
 import { SnapshotError } from '../../../errors.ts';
@@ -251,7 +251,7 @@ async function openRestic(settings: ResticSettings, deps: DriverDeps): Promise<D
       nextPruneAtMs = performance.now() + DAY_MS;
     },
 
-    ...(directory && { freeSpace: () => freeSpaceAt(directory) }),
+    ...(directory && { measureDisk: () => measureDisk(directory) }),
   };
 }
 

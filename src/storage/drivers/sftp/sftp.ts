@@ -111,7 +111,7 @@ function createSftpAccess(settings: SftpSettings, openSession: () => Promise<Sft
       });
     },
 
-    async freeSpace(path, signal) {
+    freeSpace: async function freeSpace(path, signal): Promise<number> {
       type FileSystem = { readonly f_bavail: number; readonly f_frsize: number };
       try {
         const fileSystem = await call<FileSystem>(
@@ -121,7 +121,7 @@ function createSftpAccess(settings: SftpSettings, openSession: () => Promise<Sft
         return fileSystem.f_bavail * fileSystem.f_frsize;
       } catch (error) {
         if (fieldOf(error, 'code') === STATUS_NO_SUCH_FILE && dirname(path) !== path)
-          return await files.freeSpace(dirname(path), signal);
+          return await freeSpace(dirname(path), signal);
         ignoreUnsupported(error);
         return Number.POSITIVE_INFINITY;
       }

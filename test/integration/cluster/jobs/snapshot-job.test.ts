@@ -36,6 +36,7 @@ const ARCHIVE = buildArchive({ padStateTo: 300_000, index: 42 });
 const NAME_PREFIX_AT_NOON = 'raft_snapshot-1772366400000';
 /** This is shorter than all other timeouts, so that it expires first. */
 const RUN_TIMEOUT_MS = 1_000;
+const SMALL_DISK = { id: 'spool', freeBytes: 1_999_999, reserveBytes: 0 };
 const DENIED = new SnapshotError('storage_denied', 'no such right');
 
 /** Requests a snapshot, as `vault-snapshotd snapshot` does. */
@@ -253,7 +254,9 @@ describe('a run without a valid snapshot', () => {
   it('does not start if the spool has no room for the archive and its encrypted copy', async () => {
     const [aws] = createStorages('aws');
     const fixture = await createClusterWith([aws!]);
-    const spools = Object.assign(Object.create(fixture.cluster.spools), { freeSpace: async () => 1_999_999 });
+    const spools = Object.assign(Object.create(fixture.cluster.spools), {
+      measureDisk: async () => SMALL_DISK,
+    });
     const recipients = { read: async () => [] };
     const withSmallSpool = { ...fixture, cluster: { ...fixture.cluster, spools, recipients } };
     expect(await errorOfRequest(withSmallSpool)).toMatchObject({ code: 'spool_failed' });
@@ -274,7 +277,7 @@ describe('a run without a valid snapshot', () => {
       const name = addSnapshot(aws!, takenAt, { stored_bytes: size });
       aws!.objects.set(`snaps/${name}`, { bytes: Buffer.alloc(size), modifiedAt: takenAt });
     }
-    fixture.cluster.spools.freeSpace = async () => 1_999_999;
+    fixture.cluster.spools.measureDisk = async () => SMALL_DISK;
     expect(await requestSnapshot(fixture).catch((error: unknown) => error)).toMatchObject(result);
   });
 

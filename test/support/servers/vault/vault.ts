@@ -24,6 +24,8 @@ export interface VaultOptions {
   readonly ip?: string;
   readonly port?: number;
   readonly nodeId?: string;
+  /** Where the directory for the node's data is created. */
+  readonly parentDirectory?: string;
   readonly tls?: ServerTls;
   /** The number of unseal keys. The default is 1. */
   readonly shares?: number;
@@ -62,7 +64,7 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
   };
   const binary = options.binary ?? (await serverBinary(TESTED_SERVER));
   const [freePort = 0, clusterPort = 0] = await freePorts(ip, 2);
-  const dir = await mkdtemp(join(tmpdir(), 'vault-'));
+  const dir = await mkdtemp(join(options.parentDirectory ?? tmpdir(), 'vault-'));
   const node = new VaultNode({
     binary,
     dir,

@@ -1,0 +1,59 @@
+import { HOUR_MS } from '../../base/units.ts';
+import { ignoreCodes } from '../../errors.ts';
+import type { Cluster } from '../cluster.ts';
+import { type ClusterState, type DiskState, toFailure } from '../state/cluster-state.ts';
+import { findComingShortage, forecastGrowth } from './forecast.ts';
+import {
+  estimateSnapshotSize,
+  FIRST_SNAPSHOT_BYTES,
+  measureLocalDestinations,
+  measureSpool,
+} from './measure-space.ts';
+
+/**
+ * Measures the disks of the spool and of the local destinations, and warns before one of them is full. A disk that
+ * cannot be measured keeps its last result.
+ */
+export async function refreshDisks(
+  cluster: Cluster,
+  state: ClusterState,
+  signal: AbortSignal,
+): Promise<readonly DiskState[]> {
+  const { destinations, clock, listings } = cluster;
+  const { destinations: listed, disks: previous = [] } = state;
+  const now = clock.now();
+  if (state.role === 'watcher' || shouldWaitForRun(state, now)) return previous;
+  const spool = await ignoreCodes(measureSpool(cluster), 'spool_failed');
+  if (!spool) return previous;
+
+  // A disk whose listing hangs or fails would only delay the next snapshot.
+  const failing = listed.filter(({ name, failure }) => failure || listings.has(name)).map(({ name }) => name);
+  const working = destinations.filter(({ storage }) => !failing.includes(storage.name));
+  const spaces = await measureLocalDestinations(working, spool, signal);
+  const snapshotBytes = estimateSnapshotSize(listed);
+
+  const measured = [spool, ...spaces].map((space): DiskState => {
+    const { destination, freeBytes } = space;
+    // Only the leader adds snapshots, and they never use the spool's room.
+    const isGrowing = space !== spool && state.leads_since !== undefined && snapshotBytes !== undefined;
+    const added = isGrowing ? forecastGrowth(space, { destinations, listed, spaces, now }).soon : 0;
+    // A destination on the spool's disk warns earlier than the spool, and one warning is enough.
+    const isCovered = space === spool && spaces.some(({ disk }) => disk?.id === spool.disk?.id);
+    const error = isCovered
+      ? undefined
+      : findComingShortage(space, snapshotBytes ?? FIRST_SNAPSHOT_BYTES, added);
+    const earlier = previous.find((disk) => disk.destination === destination)?.shortage;
+    const shortage = error && toFailure(error, now, earlier);
+    return { destination, free_bytes: freeBytes, measured_at: now.toISOString(), shortage };
+  });
+  return [...measured, ...previous.filter(({ destination }) => destination && failing.includes(destination))];
+}
+
+/**
+ * During a run, its temporary files would count twice: as used space, and as needed space. But with slow uploads,
+ * there can always be a run, so a measurement waits for an hour at most.
+ */
+function shouldWaitForRun({ jobs: { snapshot }, disks: [spool] = [] }: ClusterState, now: Date): boolean {
+  const isRunning = snapshot !== undefined && snapshot.started_at !== '' && snapshot.ended_at === undefined;
+  return isRunning && spool !== undefined && now.getTime() - Date.parse(spool.measured_at) < HOUR_MS;
+}

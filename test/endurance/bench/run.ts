@@ -5,7 +5,8 @@
 // Usage: npm run bench -- [--baseline EXECUTABLE] [--megabytes 200] [--rounds 6] [--skip-vault]
 //
 // The baseline is another version, which runs in the same rounds. The other benchmarks in this folder are
-// large.ts, distant.ts, fleet.ts for many clusters, and soak.ts for leaks.
+// large.ts, distant.ts, fleet.ts for many clusters, and soak.ts for leaks. Unless Vault is skipped, this script
+// ends by running clients.ts, which measures the latency of Vault's clients.
 
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -243,4 +244,9 @@ ${tables.join('\n')}`;
 } finally {
   await store.stop();
   await rm(scratch, { recursive: true, force: true });
+}
+
+if (!options['skip-vault']) {
+  await run(process.execPath, [join(ROOT, 'scripts/build.ts')]);
+  console.log((await run(process.execPath, [join(import.meta.dirname, 'clients.ts')])).stdout);
 }

@@ -95,6 +95,11 @@ export class ClusterRunner {
     this.#aborted.abort(new SnapshotError('stopped', "the cluster's configuration has changed"));
   }
 
+  /** Allows the next login to Vault immediately, even on a standby. */
+  resetLoginBackoff(): void {
+    this.#active.cluster.vault?.resetLoginBackoff();
+  }
+
   async takeSnapshot(keep?: KeepRequest, reason?: Manifest['reason']): Promise<RunResult> {
     const { snapshots } = this.#active;
     if (!snapshots) throw new SnapshotError('standby', 'a watcher does not take snapshots');

@@ -110,7 +110,9 @@ async function takeSnapshot(
 ): Promise<RunResult> {
   const reason = tryParse(ManifestSchema.entries.reason, query.get('reason'));
   const keep = { ms: Number(query.get('keep_ms')) || 0, also: query.get('keep_also')?.split(',') ?? [] };
-  return await findRunner(daemon, clusterName).takeSnapshot(keep, reason);
+  const runner = findRunner(daemon, clusterName);
+  runner.resetLoginBackoff();
+  return await runner.takeSnapshot(keep, reason);
 }
 
 /**

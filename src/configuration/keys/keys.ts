@@ -13,7 +13,7 @@ import { OPTIONAL_FLAG, OPTIONAL_TEXT } from './objects.ts';
 
 export interface AuthMethodRules {
   readonly requiredKeys?: readonly ('role_id' | 'secret_id' | 'token' | 'vault_auth_role')[];
-  /** With this auth method, Vault locks a user out after five failed logins in 15 minutes. */
+  /** With this auth method, Vault locks a user out after five failed logins. */
   readonly hasLockout?: true;
   /** The auth method is meant for people, so using it for the daemon causes a warning. */
   readonly isForHumans?: true;

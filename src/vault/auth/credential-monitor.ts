@@ -15,7 +15,7 @@ import { hasCode, ignoreCodes, throwIfAborted, toSnapshotError } from '../../err
 import * as api from '../api.ts';
 import { readClientCertificate } from '../http/tls.ts';
 import { type CredentialState, needsAttention, planWarning } from './expiry.ts';
-import { type AppRoleLogin, authenticate } from './login.ts';
+import type { AppRoleLogin } from './login.ts';
 import type { ActiveToken, Session, SessionDeps } from './session.ts';
 
 type Finding = Omit<CredentialState, 'kind' | 'checksum' | 'needs_restart'>;
@@ -211,8 +211,8 @@ export class CredentialMonitor {
     if (hasSessionUsedIt) return { status: 'accepted' };
     if (last && nowMs < last.untilMs) return last.result;
 
-    // Vault locks a role after five failed logins within 15 minutes, and all nodes share the role. So a
-    // rejection is not retried before the next day either, and the nodes drift apart by a random time.
+    // The token still works, so a rejection is not retried before the next day either. The nodes drift apart
+    // by a random time, because their failed logins add up.
     const remember = (result: Finding, forMs = DAY_MS - randomInt(2 * HOUR_MS)) => {
       this.#testLogin = { secretHash, untilMs: nowMs + forMs, result };
       return result;
@@ -221,7 +221,7 @@ export class CredentialMonitor {
     remember(last?.result ?? { status: 'unknown' }, CHECK_INTERVAL_MS);
     const body = { role_id: roleId.reveal(), secret_id: secretId };
     try {
-      const extra = await authenticate(
+      const extra = await this.#session.requestToken(
         await findServer(signal),
         { command: 'approleLogin', mount, body },
         signal,

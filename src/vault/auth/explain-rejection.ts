@@ -11,7 +11,7 @@ export const UNLOCK_ADVICE =
  *
  * - systemd only reads a credential when it starts the service, so a reload keeps the old one.
  * - Vault locks an AppRole after five failed logins, and then also rejects a new secret ID. All nodes share
- *   the role, so that often happens before an operator has read the alert.
+ *   the role, so that can happen if the credentials of all of them have expired.
  */
 export function explainRejection(rejection: SnapshotError, settings: LoginSettings): SnapshotError {
   // An error with its own advice has another cause, such as a missing auth method.

@@ -5,25 +5,27 @@
 //
 // - `session.ts` keeps one token valid, with a *background loop*, which the code calls maintenance.
 // - `login.ts` performs a single login, and `auth-methods.ts` builds its request.
+// - `login-backoff.ts` delays the next login after a rejection, so that Vault does not lock the role.
 // - `explain-denial.ts` finds out why Vault has denied a request.
 // - `explain-rejection.ts` says how to recover from a rejected login.
 // - `credential-monitor.ts` finds out when the credentials will stop working, and `expiry.ts` when to warn.
 
-import { createHash } from 'node:crypto';
 import { retryDelayMs } from '../../base/async/retry.ts';
 import { anySignal, NEVER_ABORTED, timedOut, unlessAborted, withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
 import type { Secret } from '../../base/secret.ts';
 import { type Clock, waitFor } from '../../base/time/clock.ts';
-import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
+import { HOUR_MS } from '../../base/units.ts';
 import { authMethodOf, authMethodRulesOf, type LoginSettings } from '../../configuration/login.ts';
 import { hasCode, ignoreCodes, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import * as api from '../api.ts';
 import { vaultError } from '../errors.ts';
 import type { RunCommand, Server, VaultRequest } from '../http/server.ts';
+import type { LoginRequest } from './auth-methods.ts';
 import { explainDenial } from './explain-denial.ts';
 import { explainRejection } from './explain-rejection.ts';
 import { authenticate, type LoginDeps, readCredentials, type TokenInfo } from './login.ts';
+import { type BackoffDeps, LoginBackoff } from './login-backoff.ts';
 
 /**
  * The background loop checks the token at least this often. That way, it notices a new token in the token
@@ -41,7 +43,7 @@ const CLOSE_TIMEOUT_MS = 5_000;
  */
 const OUTAGE_CODES = ['vault_sealed', 'vault_unreachable', 'vault_no_leader'] as const;
 
-export interface SessionDeps extends LoginDeps {
+export interface SessionDeps extends LoginDeps, BackoffDeps {
   readonly settings: LoginSettings;
   readonly clock: Clock;
   readonly log: Log;
@@ -55,18 +57,6 @@ export interface ActiveToken extends TokenInfo {
   readonly expiresAtMs: number;
   /** Whether the token might still have the long TTL that `measureRemainingLife` has asked for. */
   readonly needsTtlReset?: boolean;
-}
-
-/**
- * Keeps rejected credentials from being tried again too soon, because Vault locks a user out after repeated
- * failures.
- */
-interface LoginBackoff {
-  readonly error: SnapshotError;
-  /** A hash of the rejected credentials. If the credentials change, the next login does not wait. */
-  readonly credentialsHash: string;
-  readonly attempts: number;
-  readonly untilMs: number;
 }
 
 export interface VaultAccess {
@@ -102,11 +92,7 @@ export class Session {
   #active: ActiveToken | undefined;
   /** The login in progress, which all callers share. Only `#login` changes this field. */
   #pendingLogin: Promise<ActiveToken> | undefined;
-  /**
-   * Delays the next login after Vault has rejected the credentials. A successful login or `resetLoginBackoff`
-   * clears it.
-   */
-  #backoff: LoginBackoff | undefined;
+  readonly #backoff: LoginBackoff;
   /**
    * Until this time on the monotonic clock, a denied request does not replace a token that is still valid.
    * `#isWorthReplacing` sets the time, and `resetLoginBackoff` clears it.
@@ -126,6 +112,7 @@ export class Session {
 
   constructor(deps: SessionDeps) {
     this.#deps = deps;
+    this.#backoff = new LoginBackoff(deps);
   }
 
   /** The current token. Reading it causes no login. */
@@ -152,7 +139,7 @@ export class Session {
 
   /** Allows the next login immediately, because the credentials might have been fixed. */
   resetLoginBackoff(): void {
-    this.#backoff = undefined;
+    this.#backoff.reset();
     this.#keepTokenUntilMs = 0;
   }
 
@@ -324,34 +311,25 @@ export class Session {
     const { settings, clock, log, findServer } = this.#deps;
     const server = await findServer(signal);
     const request = await readCredentials(server, settings, this.#deps, signal);
+    const token = await this.requestToken(server, request, signal);
+    const obtainedAtMs = clock.monotonicMs();
+    this.#active = { ...token, obtainedAtMs, expiresAtMs: obtainedAtMs + token.remainingMs };
+    const fields = { event: 'vault_login', method: authMethodOf(settings), life_ms: token.ttlMs };
+    log.debug(fields, 'logged in to Vault');
+    this.#setProblem(undefined);
+    this.keepAlive();
+    return this.#active;
+  }
 
-    const credentialsHash = createHash('sha256').update(JSON.stringify(request)).digest('hex');
-    const backoff = this.#backoff?.credentialsHash === credentialsHash ? this.#backoff : undefined;
-    const waitMs = (backoff?.untilMs ?? 0) - clock.monotonicMs();
-    if (backoff && waitMs > 0) {
-      const fact = `${backoff.error.fact}; next login attempt in ${Math.ceil(waitMs / 1000)} s`;
-      throw backoff.error.reworded({ fact });
-    }
-
-    try {
-      const token = await authenticate(server, request, signal);
-      this.#backoff = undefined;
-      const obtainedAtMs = clock.monotonicMs();
-      this.#active = { ...token, obtainedAtMs, expiresAtMs: obtainedAtMs + token.remainingMs };
-      const fields = { event: 'vault_login', method: authMethodOf(settings), life_ms: token.ttlMs };
-      log.debug(fields, 'logged in to Vault');
-      this.#setProblem(undefined);
-      this.keepAlive();
-      return this.#active;
-    } catch (error) {
-      if (!hasCode(error, 'vault_login_failed')) throw error;
-      const rejection = explainRejection(error, settings);
-      const attempts = (backoff?.attempts ?? 0) + 1;
-      const untilMs = clock.monotonicMs() + (attempts === 1 ? MINUTE_MS : 5 * MINUTE_MS);
-      if (authMethodRulesOf(settings).hasLockout)
-        this.#backoff = { error: rejection, credentialsHash, attempts, untilMs };
-      throw rejection;
-    }
+  /** Sends a login, unless that risks a lockout. The caller owns the token, and must revoke it. */
+  async requestToken(server: Server, request: LoginRequest, signal: AbortSignal): Promise<TokenInfo> {
+    const { settings } = this.#deps;
+    const logIn = () =>
+      authenticate(server, request, signal).catch((error: unknown) => {
+        throw hasCode(error, 'vault_login_failed') ? explainRejection(error, settings) : error;
+      });
+    if (!authMethodRulesOf(settings).hasLockout) return await logIn();
+    return await this.#backoff.attempt(request, logIn, signal);
   }
 
   /**

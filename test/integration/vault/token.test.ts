@@ -17,6 +17,7 @@ import {
   openVaultClient,
   refused,
   SEAL_STATUS,
+  STANDBY_RESPONSES,
   testSecret,
   type VaultClientFixture,
 } from '../../support/fixtures/vault-client-fixture.ts';
@@ -151,22 +152,41 @@ describe('a token from a login', () => {
 });
 
 describe('a failed login', () => {
-  it('is retried at most four times in 15 minutes, because Vault locks a role after five failures', async () => {
-    const { client, clock, calls } = await createVaultClientFixture({ [LOGIN]: INVALID_CREDENTIALS });
+  it.each([
+    { node: 'the leader', answers: {}, minutes: [0, 1, 17, 33, 49, 65] },
+    { node: 'a standby', answers: STANDBY_RESPONSES, minutes: [0, 65] },
+    {
+      node: 'a standby whose role is already locked',
+      answers: { ...STANDBY_RESPONSES, [LOGIN]: refused(403, 'invalid role or secret ID') },
+      minutes: [0, 1, 6, 11, 16, 21, 26, 31, 36, 41, 46, 51, 56, 61, 66],
+    },
+  ])('is retried too rarely to cause a lockout, on $node', async ({ answers, minutes }) => {
+    const { client, clock, calls } = await createVaultClientFixture({
+      [LOGIN]: INVALID_CREDENTIALS,
+      ...answers,
+    });
     const loginSeconds: number[] = [];
-    for (let second = 0; second < 3600; second += 15) {
+    for (let second = 0; second < 70 * 60; second += 15) {
       const before = calls().length;
       expect((await expectSnapshotError(downloadSnapshot(client))).code).toBe('vault_login_failed');
       if (calls().length > before) loginSeconds.push(second);
       clock.pass(15_000);
     }
 
-    const countLoginsInWindow = (start: number) =>
-      loginSeconds.filter((second) => second >= start && second < start + 15 * 60).length;
-    expect(Math.max(...loginSeconds.map(countLoginsInWindow))).toBe(4);
+    expect(loginSeconds.map((second) => second / 60)).toEqual(minutes);
     expect((await expectSnapshotError(downloadSnapshot(client))).message).toMatch(
       /invalid role or secret ID; next login attempt in \d+ s$/,
     );
+  });
+
+  it('is retried immediately when a standby becomes the leader', async () => {
+    const fixture = await createVaultClientFixture({ ...STANDBY_RESPONSES, [LOGIN]: INVALID_CREDENTIALS });
+    await fixture.client.status(NEVER_ABORTED);
+    await expectSnapshotError(downloadSnapshot(fixture.client));
+    fixture.answers = {};
+    await fixture.client.status(NEVER_ABORTED);
+    await downloadSnapshot(fixture.client);
+    expect(fixture.calls().at(-1)).toBe(`${SNAPSHOT} t1`);
   });
 
   it('is retried immediately after a change of the credentials, or a manual snapshot', async () => {

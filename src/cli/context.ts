@@ -52,6 +52,7 @@ export interface Flags {
   readonly to?: string;
   readonly versions?: boolean;
   readonly wait?: boolean;
+  readonly scheduled?: boolean;
   readonly withoutKms?: boolean;
   readonly yes?: boolean;
 }

@@ -15,27 +15,22 @@ import type { StateDirectory } from '../cluster/state/ownership.ts';
 import { scheduleOf } from '../configuration/configuration.ts';
 import type { ClusterConfiguration } from '../configuration/load.ts';
 import { ignoreCodes, SnapshotError } from '../errors.ts';
-import { drillJob } from '../recovery/drill/drill-job.ts';
 import type { KeepRequest, Manifest } from '../snapshot/manifest.ts';
 import type { DriverDefinition } from '../storage/contract.ts';
 
-/** The parts of the daemon that tests can replace, to simulate Vault and restore drills without a server. */
-export const DEFAULT_PARTS = { openCluster, drillJob } as const;
+/** The parts of the daemon that tests can replace, to simulate Vault without a server. */
+export const DEFAULT_PARTS = { openCluster } as const;
 
 export type ReplaceableParts = typeof DEFAULT_PARTS;
 
 export interface SharedResources {
   readonly host: Host;
   readonly processLog: ProcessLog;
-  /** The path of the configuration. */
-  readonly path: string;
   readonly isWatcher: boolean;
   readonly directory: StateDirectory;
   readonly parts: ReplaceableParts;
   readonly snapshotSlots: Semaphore;
   readonly reads: Semaphore;
-  /** Limits how many restore drills run at the same time, because each starts an isolated server. */
-  readonly drills: Semaphore;
   /**
    * Makes the clusters start one after the other, because the first check of a cluster is the most expensive.
    */
@@ -70,7 +65,7 @@ export class ClusterRunner {
 
   /**
    * Switches to the new configuration if it differs from the current configuration. In any case, this retries
-   * the jobs that have failed, except for restore drills.
+   * the jobs that have failed.
    */
   reload(next: ClusterConfiguration<DriverDefinition>): void {
     if (next.fingerprint !== this.configuration.fingerprint) {
@@ -113,7 +108,7 @@ export class ClusterRunner {
 
   /** Creates the clients and the jobs for a configuration. It opens no connections yet. */
   #open(configuration: ClusterConfiguration<DriverDefinition>): ActiveSetup {
-    const { host, processLog, path, isWatcher, parts, reads, drills } = this.#shared;
+    const { host, processLog, isWatcher, parts, reads } = this.#shared;
     const { values, name } = configuration;
     const log = processLog.forCluster(name ?? '');
     const opened = parts.openCluster(configuration, {
@@ -136,8 +131,6 @@ export class ClusterRunner {
     ];
     const verifyRule = scheduleOf(values.verify_schedule, values.timezone);
     if (verifyRule) jobs.push(verificationJob(cluster, { rule: verifyRule, reads }));
-    const drillRule = scheduleOf(values.drill_schedule, values.timezone);
-    if (drillRule) jobs.push(parts.drillJob({ rule: drillRule, host, path, name, semaphore: drills }));
     return { ...opened, configuration, jobs, snapshots };
   }
 }

@@ -12,5 +12,5 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: {{ eq .Values.mode "drill" | ternary 0 3 }}
-      template: {{- include "snapshotd.pod" (dict "root" . "args" (list (eq .Values.mode "drill" | ternary "drill" "--once")) "restartPolicy" "Never") | nindent 8 }}
+      template: {{- include "snapshotd.pod" (dict "root" . "args" (eq .Values.mode "drill" | ternary (list "drill" "--scheduled") (list "--once")) "restartPolicy" "Never") | nindent 8 }}
 {{- end }}

@@ -23,11 +23,7 @@ import { openWithoutLinks, type PathStep, walkPath } from './walk-path.ts';
 /** The users whose files are trusted. */
 export type TrustedUsers = { readonly ids: ReadonlySet<number>; readonly isInPod: boolean } | 'everyone';
 
-/** The daemon sets this for a scheduled drill, which has no privilege and no secret that the daemon lacks. */
-export const STARTED_BY_DAEMON_VARIABLE = 'VAULT_SNAPSHOTD_STARTED_BY_DAEMON';
-
 export function trustedUsersOf({ uid, env }: Pick<Host, 'uid' | 'env'>): TrustedUsers {
-  if (uid !== 0 && env[STARTED_BY_DAEMON_VARIABLE]) return 'everyone';
   return {
     ids: new Set([0, uid, Number(env.SUDO_UID ?? uid)]),
     isInPod: Boolean(env.KUBERNETES_SERVICE_HOST),

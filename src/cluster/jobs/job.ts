@@ -8,8 +8,7 @@
 // - `verification-job.ts` reads stored snapshots again to find damage.
 // - `cleanup-job.ts` removes what killed processes have left behind.
 //
-// The job for restore drills is in `recovery/drill/drill-job.ts`. `daemon/cluster-runner.ts` chooses the jobs
-// of a daemon, and `cli/once.ts` those of `--once`.
+// `daemon/cluster-runner.ts` chooses the jobs of a daemon, and `cli/once.ts` those of `--once`.
 //
 // One snapshot takes this path: `cluster/due.ts` makes it due, and the loop starts `snapshot-job.ts`.
 // `snapshot/receive.ts` downloads and verifies it, while `deliver.ts` uploads it through
@@ -65,10 +64,9 @@ export interface Job<Result = unknown> {
 export type Trigger =
   /**
    * A schedule triggers the job. An interval counts from the job's last success at the destination. Before
-   * the first success, it counts from when the destination was first used. If `lastRun` is set, one run
-   * covers the whole cluster, and `lastRun` returns when any node last ran the job.
+   * the first success, it counts from when the destination was first used.
    */
-  | { readonly schedule: ScheduleRule; readonly lastRun?: (state: ClusterState) => Time | undefined }
+  | { readonly schedule: ScheduleRule }
   /**
    * The job decides itself: `dueAt` returns when it is due at this destination, or undefined if there is
    * nothing to do.
@@ -105,14 +103,6 @@ export interface Task {
   readonly skipRetries: AbortSignal;
   /** Ends the older runs of this job, to free their disk space. */
   displaceOlderRuns(): Promise<void>;
-}
-
-/**
- * Whether one run covers the whole cluster, as with a restore drill. Other jobs are scheduled for each
- * destination.
- */
-export function isForWholeCluster({ trigger }: Job): boolean {
-  return 'lastRun' in trigger;
 }
 
 /**
@@ -163,14 +153,12 @@ function dueAt(
   const { name, since, listed_at, snapshots } = destination;
   if (!listed_at) return undefined;
 
-  const lastSuccess = history.last_success?.[name] ?? '';
-  const lastRunOnAnyNode = trigger.lastRun?.(state) ?? '';
-  const lastRun = lastSuccess > lastRunOnAnyNode ? lastSuccess : lastRunOnAnyNode;
+  const lastSuccess = history.last_success?.[name];
   // Before the first run, count from the first use of the destination. If the state directory was lost, only
   // the oldest snapshot shows when that was.
   const oldestSnapshotAt = snapshots.at(-1)?.taken_at ?? since;
   const firstUse = oldestSnapshotAt < since ? oldestSnapshotAt : since;
-  return nextTime(trigger.schedule, new Date(lastRun || firstUse)).toISOString();
+  return nextTime(trigger.schedule, new Date(lastSuccess || firstUse)).toISOString();
 }
 
 const TEMPORARY_ERROR_BACKOFF = { firstMs: 5_000, maxMs: 5 * MINUTE_MS };

@@ -143,7 +143,7 @@ const DestinationStateSchema = v.object({
 });
 export type DestinationState = Parsed<typeof DestinationStateSchema>;
 
-/** The history of one job on this node, such as `snapshot`, `retention`, `verification` or `drill`. */
+/** The history of one job on this node, such as `snapshot`, `retention` or `verification`. */
 const JobStateSchema = v.object({
   /**
    * The start of the latest run, or empty before the first one. An older run can still be in progress at a

@@ -121,7 +121,7 @@ export function applyListing(
   const snapshots = withLaterUploads(listing, destination, now);
   // Use the later of two restore drills: the drill that this node remembers, and the drill in the listing.
   // That way, an attacker cannot hide a drill by putting an older record back. Ignore a drill that is dated
-  // in the future, because no other drill would become due.
+  // in the future, because it would hide the results of later drills.
   const drills = [destination, { last_drill: listing.lastDrill }].filter(
     ({ last_drill }) => last_drill && last_drill.at <= toTime(now.getTime() + MAX_CLOCK_SKEW_MS),
   );

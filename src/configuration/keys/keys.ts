@@ -210,10 +210,6 @@ export const GENERAL_KEYS = {
   verify_schedule: defineKey('frequency', 'How often to read stored snapshots and verify them again.', {
     example: '0 3 * * *',
   }),
-  drill_schedule: defineKey(
-    'frequency',
-    'How often to test a restore of the latest snapshot in an isolated server.',
-  ),
   drill: {
     server: defineKey(
       'server',

@@ -13,6 +13,7 @@ import {
   type KeyDefinitions,
 } from './key-definition.ts';
 import { COMMON_DESTINATION_KEYS, GENERAL_KEYS } from './keys.ts';
+import { REMOVED_KEYS } from './removed-keys.ts';
 
 export interface KeyVariable {
   readonly name: string;
@@ -25,7 +26,7 @@ export interface KeyVariable {
 const PREFIX = 'VAULT_SNAPSHOTD_';
 
 /** Matches the variables that the program sets for its own child processes, and those of its tests. */
-const OWN_VARIABLE = /^VAULT_SNAPSHOTD_(DISTRUST|STARTED_BY_DAEMON|SWITCH_USER|TERMINAL_WIDTH|TEST_\w+)$/;
+const OWN_VARIABLE = /^VAULT_SNAPSHOTD_(DISTRUST|SWITCH_USER|TERMINAL_WIDTH|TEST_\w+)$/;
 
 /**
  * Matches the *service links* that Kubernetes sets in every pod, for each Service whose name begins with
@@ -107,6 +108,8 @@ export function findUnknownVariables(
 }
 
 function explainUnknown(name: string, known: readonly KeyVariable[], kinds: readonly DestinationKind[]) {
+  for (const [key, fix] of REMOVED_KEYS) if (name === variableOf([key])) return { fix, isDangerous: false };
+
   // The prefix is left out of the comparison, because longer words are allowed more typos.
   const wordOf = (variable: string) => variable.slice(PREFIX.length).toLowerCase();
   const words = known.map((variable) => wordOf(variable.name));

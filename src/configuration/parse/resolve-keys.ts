@@ -5,6 +5,7 @@ import { isRecord } from '../../base/fields.ts';
 import { findNearestWord } from '../../base/text/nearest.ts';
 import { type Diagnostics, warnIgnored } from '../diagnostics.ts';
 import { type AgentKeys, flattenKeys, type KeyDefinitions } from '../keys/key-definition.ts';
+import { REMOVED_KEYS } from '../keys/removed-keys.ts';
 import { type Entry, positionOf } from './entries.ts';
 
 export interface Block<Keys extends KeyDefinitions = KeyDefinitions> {
@@ -30,7 +31,10 @@ export function resolveKeys(block: Block, diagnostics: Diagnostics): ReadonlyMap
   for (const [key, entry] of translate(block, block.entries, '', diagnostics)) {
     // A translated key can stand for one field of an object, such as `s3_options.ACL`.
     const [, objectKey = '', fieldName = ''] = /^(.+)\.(.+)$/.exec(key) ?? [];
-    if (definitions.has(key)) {
+    const removalFix = REMOVED_KEYS.get(`${prefix}${key}`);
+    if (removalFix) {
+      warnIgnored(diagnostics, `${prefix}${key}: no longer supported`, removalFix, positionOf(entry));
+    } else if (definitions.has(key)) {
       // A variable overrides the file, even if the file has another name for the same key.
       const isOverridden = resolved.get(key)?.variable && !entry.variable && block.entries.includes(entry);
       if (!isOverridden) resolved.set(key, mergeObjects(resolved.get(key), entry));

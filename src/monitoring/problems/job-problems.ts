@@ -9,7 +9,12 @@ import {
   toFailure,
 } from '../../cluster/state/cluster-state.ts';
 import { advise, cli, meaningOf } from '../../errors.ts';
-import { errorOfTestResult, isDamage, needsUnsealKeys } from '../../storage/snapshots/markers.ts';
+import {
+  errorOfTestResult,
+  isDamage,
+  isSnapshotAtFault,
+  needsUnsealKeys,
+} from '../../storage/snapshots/markers.ts';
 import { addReload, withRetrySteps } from './fix.ts';
 import { type Cause, draftProblem, type ProblemDraft, toCause } from './problem.ts';
 
@@ -101,29 +106,22 @@ export function* checkCleanup(state: ClusterState): Generator<ProblemDraft> {
  * reported even after a later drill at another destination, because that later drill does not show that the
  * damage is repaired.
  */
-export function* checkDrill({ node, jobs, destinations }: ClusterState, now: Date): Generator<ProblemDraft> {
-  const { started_at = '', ended_at = '', failure } = jobs.drill ?? {};
+export function* checkDrill({ destinations }: ClusterState, now: Date): Generator<ProblemDraft> {
   const withDamage = destinations.filter(({ last_drill }) => last_drill?.error && isDamage(last_drill.error));
   const recorded = latestDrill(withDamage) ?? latestDrill(destinations);
-  const prefix = 'restore drill failed: ';
+  const error = recorded && errorOfTestResult(recorded);
+  if (!error) return;
   // Stale data is no longer a problem once there is a newer snapshot. And if a snapshot is due, it either
   // arrives or causes its own alert, which says why it does not.
   const isSnapshotDue = destinations.some(({ due_at }) => due_at <= now.toISOString());
   const latest = lastSnapshot(destinations);
-  if (recorded && recorded.at > ended_at) {
-    const error = errorOfTestResult(recorded);
-    if (!error) return;
-    if (error.code === 'stale' && (isSnapshotDue || latest?.name !== recorded.name)) return;
-    const recordedFailure = toFailure(error, new Date(recorded.at));
-    // The fix tells the operator on which host to run a command, and that name comes from the stored drill
-    // record. Without signatures, an attacker could put a command into that record, so only a plain host name
-    // is shown.
-    const host = /^[\w.-]+$/.test(recorded.by) ? recorded.by : 'the host of that drill';
-    yield draftProblem('drill', withNextDrill(recordedFailure, host), { prefix });
-  } else if (failure) {
-    if (failure.code === 'stale' && (isSnapshotDue || (latest && latest.from >= started_at))) return;
-    yield draftProblem('drill', withNextDrill(failure, node), { prefix });
-  }
+  if (error.code === 'stale' && (isSnapshotDue || latest?.name !== recorded.name)) return;
+  const recordedFailure = toFailure(error, new Date(recorded.at));
+  // The fix tells the operator on which host to run a command, and that name comes from the stored drill
+  // record. Without signatures, an attacker could put a command into that record, so only a plain host name
+  // is shown.
+  const host = /^[\w.-]+$/.test(recorded.by) ? recorded.by : 'the host of that drill';
+  yield draftProblem('drill', withNextDrill(recordedFailure, host), { prefix: 'restore drill failed: ' });
 }
 
 /**
@@ -136,6 +134,12 @@ function withNextDrill(failure: Failure, host: string): Cause {
     const prevention = `shorten "frequency", or allow older data with "drill.max_age" or --max-age on ${host}`;
     return { ...cause, advice: advise`run ${cli('snapshot')} on the leader. Then ${prevention}` };
   }
+  // A record has no fix, because an attacker could forge one.
+  if (!isSnapshotAtFault(failure))
+    return {
+      ...cause,
+      advice: advise`apply the fix in the log of that drill. Then run ${cli('drill')} on ${host}`,
+    };
   // For a damaged copy, the error's own advice does not fit. It was written for a corrupt download from
   // Vault, not for a stored snapshot.
   const repair = isDamage(failure)

@@ -4,10 +4,11 @@
 
 import type { Host } from '../../base/host.ts';
 import type { Destination } from '../../cluster/cluster.ts';
-import { type ErrorCode, type SnapshotError, toExpectedError } from '../../errors.ts';
+import { type SnapshotError, toExpectedError } from '../../errors.ts';
 import { drillRecordName } from '../../snapshot/name.ts';
 import {
   type DrillRecord,
+  isSnapshotAtFault,
   type LastDrill,
   makeTestResult,
   needsUnsealKeys,
@@ -52,6 +53,8 @@ export interface DrillResult {
    * and alerts say about drills.
    */
   readonly isRegular: boolean;
+  /** Nobody reads the output of a scheduled drill, so even a problem of its host must cause an alert. */
+  readonly isScheduled: boolean;
 }
 
 /**
@@ -97,20 +100,6 @@ async function findPreviousDrill(
   return drills.toSorted((a, b) => (a.record.at < b.record.at ? 1 : -1))[0];
 }
 
-/**
- * These errors mean that something is wrong with the snapshot. Any other error is blamed on the host that
- * runs the drill, and does not change what `status` and alerts say about drills.
- */
-const SNAPSHOT_ERROR_CODES: readonly ErrorCode[] = [
-  'restore_failed',
-  'wrong_unseal_keys',
-  'check_failed',
-  'archive_corrupt',
-  'storage_mismatch',
-  'suspicious',
-  'unsigned',
-];
-
 function makeRecord(
   result: DrillResult,
   previous: StoredDrill | undefined,
@@ -135,17 +124,22 @@ function makeRecord(
   };
 
   const previousStatus = previous?.record.latest ?? null;
-  const snapshotName = snapshot?.name ?? attemptedName;
-  if (snapshotName === undefined || !changesStatus(result)) return { ...record, latest: previousStatus };
+  if (!changesStatus(result, previousStatus)) return { ...record, latest: previousStatus };
+  const snapshotName = snapshot?.name ?? attemptedName ?? 'no snapshot';
   return { ...record, latest: updateStatus(previousStatus, snapshotName, result, record) };
 }
 
-function changesStatus({ isRegular, error, ageLimit }: DrillResult): boolean {
+function changesStatus(result: DrillResult, previous: LastDrill | null): boolean {
+  const { snapshot, attemptedName, isRegular, isScheduled, error, ageLimit } = result;
   if (!isRegular) return false;
   // The daemons already report a snapshot that is overdue, and they know the real schedule. This host might
   // only have the default `frequency`.
   if (error?.code === 'stale') return ageLimit?.source !== 'frequency';
-  return !error || SNAPSHOT_ERROR_CODES.includes(error.code);
+  if (!error) return true;
+  if (isSnapshotAtFault(error) && (snapshot || attemptedName)) return true;
+  // This drill has not tested a snapshot, so it must not replace what an earlier drill has found in one.
+  if (previous?.error && isSnapshotAtFault(previous.error)) return false;
+  return isScheduled;
 }
 
 function isNodeOfCluster(hostname: string, snapshot: Snapshot | undefined): boolean {

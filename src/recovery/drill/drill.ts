@@ -8,7 +8,6 @@
 // - sealed-namespaces.ts has the warnings about namespaces that a drill cannot read.
 // - stale-data.ts decides whether the restored data is too old.
 // - drill-result.ts stores the record.
-// - drill-job.ts lets the daemon run drills on a schedule.
 
 import { type Note, toDestinationNote, toNote } from '../../base/note.ts';
 import type { Destination } from '../../cluster/cluster.ts';
@@ -34,6 +33,7 @@ export interface DrillOptions extends SnapshotSelector {
    */
   readonly all?: boolean;
   readonly rehearse?: string;
+  readonly scheduled?: boolean;
   /** The flag `--max-age`, in milliseconds. It overrides `drill.max_age`. */
   readonly maxAge?: number;
 }
@@ -100,13 +100,13 @@ export async function drillCluster(
  */
 async function checkBeforeKeys(
   recovery: Recovery,
-  selector: SnapshotSelector,
+  options: DrillOptions,
 ): Promise<{ readonly snapshot: Snapshot } | { readonly failure: DrillReport }> {
   const progress = new DrillProgress();
   // This check prints nothing, because the real drill prints which snapshots it skips.
   const quiet = { ...recovery, print: () => undefined };
   try {
-    return await withSnapshot(quiet, toWalkRequest(selector, progress), async (snapshot) => {
+    return await withSnapshot(quiet, toWalkRequest(options, progress), async (snapshot) => {
       progress.snapshot = snapshot;
       await checkIsolatedServer(recovery, snapshot);
       return { snapshot };
@@ -114,7 +114,7 @@ async function checkBeforeKeys(
   } catch (error) {
     progress.problems.push(describeFailure(error, recovery, progress.snapshot));
     if (progress.snapshot) progress.problems.push(...describeChoice(progress.snapshot));
-    return { failure: await recordDrill(recovery, selector, progress) };
+    return { failure: await recordDrill(recovery, options, progress) };
   }
 }
 
@@ -231,7 +231,7 @@ function describeChoice({ name, summary, skipped, doubt }: Snapshot): readonly N
 
 async function recordDrill(
   recovery: Recovery,
-  selector: SnapshotSelector,
+  options: DrillOptions,
   progress: DrillProgress,
 ): Promise<DrillReport> {
   const { snapshot, attemptedName, findings, ageLimit, problems, damagedCopies } = progress;
@@ -246,13 +246,14 @@ async function recordDrill(
   for (const damage of damagedCopies)
     if (!reportedMessages.has(damage.message)) problems.push(explainDamage(damage, snapshot, recovery));
 
-  const isRegular = !selector.snapshot && !selector.before && !recovery.binary;
+  const isRegular = !options.snapshot && !options.before && !recovery.binary;
   // If the operator has asked for a snapshot that does not exist, store no record of a failed drill. Such a
   // mistake says nothing about the backups.
   const isOperatorMistake = !isRegular && !snapshot && problems.some(({ code }) => code === 'not_found');
   if (!isOperatorMistake) {
     const error = findWorstError(progress);
-    const result = { snapshot, attemptedName, findings, error, ageLimit, seconds, isRegular };
+    const isScheduled = options.scheduled ?? false;
+    const result = { snapshot, attemptedName, findings, error, ageLimit, seconds, isRegular, isScheduled };
     const storeError = await storeDrillResult(result, recovery);
     // If the drill has already reported an unreachable destination, it is not reported a second time.
     if (storeError && !problems.some(({ code }) => code === storeError.code))

@@ -75,10 +75,7 @@ const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = 
   ],
   [
     /setpriv: activate capabilities: Operation not permitted/,
-    'allow drills in the systemd unit: ' +
-      'run "install -D -m 0644 /usr/share/doc/vault-snapshotd/examples/drill.conf.example ' +
-      '/etc/systemd/system/vault-snapshotd.service.d/drill.conf && ' +
-      'systemctl daemon-reload && systemctl restart vault-snapshotd"',
+    'use vault-snapshotd-drill.service, or copy its SystemCallFilter= and RestrictNamespaces= lines to your unit',
   ],
   [
     /error (configuring|parsing) seal/i,

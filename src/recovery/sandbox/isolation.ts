@@ -129,6 +129,8 @@ function makeNetworkScript(
 ): string {
   return `
 set -e
+# If memory runs out, the kernel must kill this server, and not the live one.
+echo 1000 >/proc/self/oom_score_adj
 cd ${toShellWord(directory)}
 rm -f s data/log
 ip link set lo up

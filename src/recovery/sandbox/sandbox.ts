@@ -8,6 +8,7 @@
 //
 // - sandbox.ts (this file) provides a server, restores the snapshot into it, and cleans up.
 // - isolated-server.ts configures and starts our own server, and server-directory.ts manages its directory.
+// - server-memory.ts checks that there is enough memory for it.
 // - isolation.ts builds its namespaces, and relay.ts forwards the few connections that can cross them.
 // - seals/ finds the address of its KMS, and gives it short-lived credentials.
 // - require-isolation.ts checks that an external server is isolated.
@@ -48,6 +49,7 @@ import {
   removeWhenProcessEnds,
   watchForDeletion,
 } from './server-directory.ts';
+import { readCgroupMemory, readHostMemory, requireServerMemory } from './server-memory.ts';
 
 interface EmptyServer {
   readonly server: RecoveryServer;
@@ -68,6 +70,8 @@ export interface OpenedSnapshot extends EmptyServer {
 interface ServerNeeds {
   readonly product: Snapshot['summary']['product'];
   readonly bytes: number;
+  /** How many of those bytes the server has to keep in memory at once. */
+  readonly batchBytes: number;
   /** The nodes of the real cluster, which the server must not reach. */
   readonly servers: Snapshot['summary']['meta']['servers'];
   readonly needsKms: boolean;
@@ -122,7 +126,14 @@ export async function checkIsolatedServer(recovery: Recovery, snapshot: Snapshot
 function findServerNeeds({ summary, manifest, seal }: Snapshot): ServerNeeds {
   const product = summary.product ?? manifest?.product;
   const { stateBytes: bytes, servers } = summary.meta;
-  return { product, bytes, servers, needsKms: seal?.type !== 'shamir', extra: '' };
+  return {
+    product,
+    bytes,
+    batchBytes: summary.maxBatchBytes,
+    servers,
+    needsKms: seal?.type !== 'shamir',
+    extra: '',
+  };
 }
 
 /**
@@ -145,7 +156,7 @@ export async function withEmptyServer<Result>(
 
 async function withOwnServer<Result>(
   recovery: Recovery,
-  { product, bytes, needsKms, extra: extraConfig }: ServerNeeds,
+  { product, bytes, batchBytes, needsKms, extra: extraConfig }: ServerNeeds,
   work: (empty: EmptyServer) => Promise<Result>,
 ): Promise<Result> {
   const { loaded, host, stateDirectory, print, progress, signal } = recovery;
@@ -155,6 +166,7 @@ async function withOwnServer<Result>(
   // such check, because root has named it on the command line.
   if (host.isRoot && !recovery.binary)
     await requireTrustedProgram('drill.server', configuredBinary ?? binary);
+  requireServerMemory(batchBytes, [...(await readHostMemory()), ...(await readCgroupMemory())]);
   const { identities, ...stanzas } = await prepareStanzas(recovery, needsKms);
   requireSpace(stateDirectory, 'spool_failed', await usableSpaceAt(stateDirectory), COPIES_ON_DISK * bytes);
 
@@ -235,11 +247,13 @@ async function prepareStanzas({ loaded, host, signal }: Recovery, needsKms: bool
 async function withExternalServer<Result>(
   recovery: Recovery,
   url: string,
-  { servers, needsKms }: ServerNeeds,
+  { batchBytes, servers, needsKms }: ServerNeeds,
   work: (empty: EmptyServer) => Promise<Result>,
 ): Promise<Result> {
   const { loaded, host, stateDirectory, print, signal } = recovery;
   const { seal_file, allow = [] } = loaded.values.drill;
+  // The server shares our network, and so our host. But it has its own cgroup, which we cannot see.
+  requireServerMemory(batchBytes, await readHostMemory());
   const { seals } = await readStanzas(seal_file, needsKms, trustedUsersOf(host));
   const allowedAddresses = [...seals.flatMap(namedKmsAddresses), ...allow.map(splitHostPort)];
 

@@ -158,6 +158,13 @@ async function checkKms(recovery: Recovery, { summary, manifest }: Snapshot): Pr
   const { seal, meta, product = manifest?.product } = summary;
   if (!seal || seal.type === 'shamir' || recovery.unseal.kits.length > 0 || externalServerUrl(recovery))
     return;
-  const needs = { product, bytes: meta.stateBytes, servers: meta.servers, needsKms: true, extra: '' };
+  const needs = {
+    product,
+    bytes: meta.stateBytes,
+    batchBytes: summary.maxBatchBytes,
+    servers: meta.servers,
+    needsKms: true,
+    extra: '',
+  };
   await withEmptyServer(recovery, needs, async () => undefined);
 }

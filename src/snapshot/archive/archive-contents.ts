@@ -37,6 +37,8 @@ export class ArchiveFindings {
   meta: ArchiveMeta | undefined;
   /** The number of records in state.bin. */
   entries = 0;
+  /** The uncompressed size of the largest batch of records, which decides how much memory a restore needs. */
+  maxBatchBytes = 0;
   /**
    * The seal's settings from `core/seal-config`. They are undefined if the server has encrypted that record.
    */
@@ -188,6 +190,7 @@ export function* readArchiveContents(bytes: ByteReader, findings: ArchiveFinding
     // A later version can have any format. What could be read is kept, because it helps a recovery.
     findings.unknownContents.add('state.bin');
     findings.missingRecords.clear();
+    if (!isReadable) findings.maxBatchBytes = size;
     yield* bytes.skipTo(stateEnd);
   } else if (!isReadable) throw damagedArchiveError('a record of state.bin cannot be read');
   const stateSha256 = bytes.digest();
@@ -259,12 +262,16 @@ export function sortLines(text: Buffer | string): string {
  */
 const MARKER_PREFIX = '__';
 
+/** A server restores this many records in one transaction, which it keeps in memory. */
+const RECORDS_PER_BATCH = 50_000;
+
 /**
  * Reads state.bin up to the position `end`. Returns false as soon as a record is unreadable. The loop runs for
  * every record of every snapshot, so it has to be fast.
  */
 function* readRecords(bytes: ByteReader, end: number, findings: ArchiveFindings, onRecord?: OnRecord) {
   let hasMovedSeal = false;
+  let batchBytes = 0;
   while (bytes.position < end) {
     const record = yield* takeRecord(bytes, end);
     if (!record) return false;
@@ -275,6 +282,9 @@ function* readRecords(bytes: ByteReader, end: number, findings: ArchiveFindings,
       continue;
     }
 
+    if (findings.entries % RECORDS_PER_BATCH === 0) batchBytes = 0;
+    batchBytes += record.length;
+    findings.maxBatchBytes = Math.max(findings.maxBatchBytes, batchBytes);
     findings.entries += 1;
     if (key.startsWith('core/')) {
       inspectCoreRecord(key, record, findings);

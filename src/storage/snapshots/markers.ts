@@ -3,7 +3,7 @@
 
 import * as v from 'valibot';
 import { Count, type Parsed, Timestamp } from '../../base/schema.ts';
-import { isErrorCode, SnapshotError } from '../../errors.ts';
+import { type ErrorCode, isErrorCode, SnapshotError } from '../../errors.ts';
 import { DisplayText, Id, orNull, Sha256, truncatedList } from '../../snapshot/record-fields.ts';
 
 export const TestResultSchema = v.object({
@@ -100,4 +100,19 @@ export function needsUnsealKeys({ code }: { readonly code: string }): boolean {
 /** Whether the error proves that a snapshot is damaged. An unreachable destination does not. */
 export function isDamage({ code }: { readonly code: string }): boolean {
   return code === 'archive_corrupt' || code === 'storage_mismatch';
+}
+
+const SNAPSHOT_ERROR_CODES: readonly ErrorCode[] = [
+  'restore_failed',
+  'wrong_unseal_keys',
+  'check_failed',
+  'archive_corrupt',
+  'storage_mismatch',
+  'suspicious',
+  'unsigned',
+];
+
+/** Whether a drill has found something wrong with the snapshot, and not with the host that has run it. */
+export function isSnapshotAtFault({ code }: { readonly code: string }): boolean {
+  return isErrorCode(code) && SNAPSHOT_ERROR_CODES.includes(code);
 }

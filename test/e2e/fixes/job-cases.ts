@@ -346,13 +346,13 @@ export const DRILL: FixCases = [
     name: 'about a scheduled drill without a server',
     async cause(fixture) {
       const server = join(await scratchDirectory(), 'vault');
-      const { host } = await createHostWithDirectory(fixture, { drill: { server }, drill_schedule: '6h' });
+      const { host } = await createHostWithDirectory(fixture, { drill: { server } });
       await fixture.start(host);
-      await fixture.advance(6 * HOUR_MS);
+      await host.run('drill', '--scheduled');
       const correct = async () => host.configure(await drillSettings());
       return {
         message: 'restore drill failed',
-        steps: { '"drill.server"': correct },
+        steps: { 'apply the fix in the log': correct },
       };
     },
   },

@@ -46,7 +46,7 @@ describe('with variables', () => {
     expect(await runInProcess(['--once'], { env })).toMatchObject({ code: 0 });
     const [snapshot = ''] = await listSnapshots();
 
-    // A scheduled drill passes the default path, and a snapshot file needs no destination.
+    // The default path need not exist, and a snapshot file needs no destination.
     const list = await runInProcess(['list', '--json', '--config', '/etc/vault.d/snapshot.json'], { env });
     expect(list.stdout).toContain(snapshot);
     const verify = await runInProcess(['verify', join(home, 'snapshots', snapshot)], {

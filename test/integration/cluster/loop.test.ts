@@ -332,8 +332,8 @@ describe('a reload', () => {
   it('never delays a snapshot, and cancels and restarts a long job', async () => {
     const { clock, aws, fixture } = await createHourlyCluster();
     const signals: AbortSignal[] = [];
-    const drill: Job = {
-      name: 'drill',
+    const verification: Job = {
+      name: 'verification',
       trigger: { dueAt: () => '2026-03-01T12:00:00.000Z' },
 
       runsOn: 'leader',
@@ -345,12 +345,12 @@ describe('a reload', () => {
 
     const { cluster } = fixture;
     const store = readOnlyStore(fixture);
-    const loop = new Loop({ cluster, store, jobs: [drill] });
+    const loop = new Loop({ cluster, store, jobs: [verification] });
     const stop = new AbortController();
     const ended = loop.run({ stop: stop.signal, abort: stop.signal });
 
     while (signals.length === 0) await new Promise(setImmediate);
-    await loop.reconfigure({ cluster, store, jobs: [drill, snapshotJob(cluster)] });
+    await loop.reconfigure({ cluster, store, jobs: [verification, snapshotJob(cluster)] });
     while (timesOfDayIn(aws).length === 0 || signals.length === 1) await new Promise(setImmediate);
     expect(signals.map(({ aborted }) => aborted)).toEqual([true, false]);
 
@@ -433,35 +433,6 @@ describe('a reload', () => {
     await loop.reconfigure({ cluster, store, jobs: [] });
     expect(await listing).toMatchObject({ code: 'stopped' });
     await stop();
-  });
-
-  it('never runs two drills at the same time if it adds a destination during one', async () => {
-    const { clock, aws, fixture } = await createHourlyCluster();
-    const activeRunsAtEachStart: number[] = [];
-    let activeRuns = 0;
-    const drill: Job = {
-      name: 'drill',
-      trigger: { schedule: { kind: 'interval', everyMs: DAY_MS }, lastRun: () => '2026-02-01T00:00:00Z' },
-      runsOn: 'leader',
-      async run({ signal }) {
-        activeRunsAtEachStart.push(++activeRuns);
-        await unlessAborted(NEVER_ENDS, signal).finally(() => activeRuns--);
-      },
-    };
-
-    const store = readOnlyStore(fixture);
-    const loop = new Loop({ cluster: fixture.cluster, store, jobs: [drill] });
-    const stop = new AbortController();
-    const ended = loop.run({ stop: stop.signal, abort: stop.signal });
-    await clock.advance(MINUTE_MS);
-
-    const destinations = [destinationOf(aws), destinationOf(new MemoryStorage({ name: 'new' }))];
-    void loop.reconfigure({ cluster: { ...fixture.cluster, destinations }, store, jobs: [drill] });
-    await clock.advance(HOUR_MS);
-    stop.abort();
-    await ended;
-    expect(loop.state.destinations).toHaveLength(2);
-    expect(activeRunsAtEachStart).toEqual([1, 1]);
   });
 
   it('discards the snapshots of the previous location, even while the state is loading', async () => {
@@ -694,11 +665,12 @@ describe('a job', () => {
   });
 
   it('is retried with backoff if it crashes the process', async () => {
-    const { clock, fixture } = await createHourlyCluster();
+    const { clock, aws, fixture } = await createHourlyCluster();
+    addSnapshot(aws, new Date('2026-02-01T00:00:00Z'));
     const startMinutes: number[] = [];
     const weekly: Job = {
       name: 'weekly',
-      trigger: { schedule: { kind: 'interval', everyMs: 7 * DAY_MS }, lastRun: () => '2026-02-01T00:00:00Z' },
+      trigger: { schedule: { kind: 'interval', everyMs: 7 * DAY_MS } },
       runsOn: 'leader',
       finishesOnStop: true,
       run({ signal }) {

@@ -133,7 +133,6 @@ const CHANGES: readonly Change[] = [
   },
   { what: 'listen', change: ({ home }) => ({ listen: { address: `unix:${join(home, 'metrics')}` } }) },
   { what: 'verify_schedule', change: { verify_schedule: '0 3 * * *' } },
-  { what: 'drill_schedule', change: { drill_schedule: '0 3 1 1 *' } },
 ];
 
 it.each(CHANGES)('forgets nothing and keeps working after a change of $what', async (testCase) => {

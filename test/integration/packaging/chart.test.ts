@@ -94,7 +94,7 @@ describe('the Helm chart', () => {
     {
       mode: 'drill',
       kinds: ['CronJob', 'NetworkPolicy', 'NetworkPolicy', 'PodTemplate', 'Secret', 'ServiceAccount'],
-      args: ['drill'],
+      args: ['drill', '--scheduled'],
     },
   ])('meets the restricted Pod Security Standard in $mode mode', async ({ mode, kinds, args }) => {
     const manifests = await render(mode, '--set', 'extraEnvironmentVars.TZ=UTC');

@@ -51,13 +51,12 @@ it('parses the AppArmor profile with AppArmor 4', async () => {
   await expect(parse('-QK', wrong)).rejects.toThrow('syntax error');
 });
 
-it('only gives user namespaces to the services that run drills', async () => {
+it('only gives user namespaces to the service that runs drills', async () => {
   // A profile with a path would apply to every user who runs the program.
   expect(await readFile(PROFILE, 'utf8')).toMatch(/^profile vault-snapshotd flags=\(unconfined\) \{$/m);
   const units = join(ROOT, 'packaging/systemd');
   const { stdout } = await run('grep', ['-rlx', 'AppArmorProfile=-vault-snapshotd', units]);
-  const drills = ['vault-snapshotd-drill.service', 'vault-snapshotd.service.d/drill.conf.example'];
-  expect(stdout.trim().split('\n').sort()).toEqual(drills.map((name) => join(units, name)));
+  expect(stdout.trim().split('\n')).toEqual([join(units, 'vault-snapshotd-drill.service')]);
 });
 
 it.each([

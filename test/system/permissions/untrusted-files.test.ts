@@ -521,13 +521,14 @@ describe('a daemon that root starts', () => {
     await until('the daemon to end', async () => !isRunning());
   });
 
-  it('runs its scheduled drills with the same file, although a drill by hand refuses it', async () => {
+  it('runs with a file that all users can change, although a drill refuses it', async () => {
     const fixture = await createFixture();
-    const drill = { drill_schedule: '2s', drill: { server: '/bin/false' } };
-    const { config } = await startDaemon(fixture, 'theirs/snapshot.json', drill, 0o666);
-    // The drill gets as far as starting its server.
-    const findFailure = async () => /restore drill failed.*/.exec(await fixture.run('status', config))?.[0];
-    expect(await until('the drill to fail', findFailure)).toContain('isolated server');
+    const { config } = await startDaemon(
+      fixture,
+      'theirs/snapshot.json',
+      { drill: { server: '/bin/false' } },
+      0o666,
+    );
     expect(await fixture.run('drill', config)).toContain(`${config}: not trusted`);
   });
 

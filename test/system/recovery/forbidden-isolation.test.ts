@@ -1,4 +1,4 @@
-// Tests the advice for a daemon that has `drill_schedule`, but whose systemd unit lacks the drop-in for drills.
+// Tests the advice for a drill in a systemd unit that does not allow an isolated server.
 
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -10,7 +10,7 @@ import { scratchDirectory } from '../../support/helpers/scratch.ts';
 /** What setpriv prints under the system call filter of the daemon's unit. */
 const REFUSAL = 'setpriv: activate capabilities: Operation not permitted';
 
-it('names the drop-in for drills if the unit does not allow an isolated server', async () => {
+it('names the unit for drills if another unit does not allow an isolated server', async () => {
   const binary = join(await scratchDirectory(), 'vault');
   await writeFile(binary, `#!/bin/sh\necho '${REFUSAL}' >&2\nexit 1\n`, { mode: 0o755 });
   const options = { directory: await scratchDirectory(), ownCommand: ['true'] };
@@ -18,6 +18,6 @@ it('names the drop-in for drills if the unit does not allow an isolated server',
   onTestFinished(await startIsolatedServer(binary, { text: '', targets: [] }, options, failure.resolve));
   expect(await failure.promise).toMatchObject({
     message: `isolated server: ${REFUSAL}`,
-    advice: expect.stringContaining('drill.conf.example'),
+    advice: expect.stringContaining('vault-snapshotd-drill.service'),
   });
 });

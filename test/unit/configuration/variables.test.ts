@@ -77,7 +77,6 @@ describe('the name of a variable', () => {
       ENCRYPT_PORT: 'udp://10.0.0.1:53',
       DRILL_SERVICE_HOST: '10.0.0.1',
       DISTRUST: 'null',
-      STARTED_BY_DAEMON: 'true',
       SWITCH_USER: '{}',
       TERMINAL_WIDTH: '80',
       TEST_SEED: '1',
@@ -215,9 +214,9 @@ describe('the environment', () => {
       'base.json': { ...LOCAL, snapshot_timeout: '1h' },
       'base.env': setAll('SNAPSHOT_TIMEOUT', 'FREQUENCY'),
       'main.env': setAll('STALL_TIMEOUT', 'VERIFY_SCHEDULE'),
-      '.env': setAll('VERIFY_SCHEDULE', 'DRILL_SCHEDULE'),
+      '.env': setAll('VERIFY_SCHEDULE', 'DRILL_MAX_AGE'),
     };
-    const { only } = await loadValid(files, { env: prefixed({ DRILL_SCHEDULE: '1h' }) });
+    const { only } = await loadValid(files, { env: prefixed({ DRILL_MAX_AGE: '1h' }) });
     expect(only.origins).toMatchObject({
       timezone: 'default',
       'local_storage.path': expect.stringMatching(/\/base.json:1$/),
@@ -225,7 +224,7 @@ describe('the environment', () => {
       frequency: expect.stringMatching(/\/main.json:1$/),
       stall_timeout: expect.stringMatching(/\/main.env, VAULT_SNAPSHOTD_STALL_TIMEOUT$/),
       verify_schedule: expect.stringMatching(/\/\.env, VAULT_SNAPSHOTD_VERIFY_SCHEDULE$/),
-      drill_schedule: 'environment, VAULT_SNAPSHOTD_DRILL_SCHEDULE',
+      'drill.max_age': 'environment, VAULT_SNAPSHOTD_DRILL_MAX_AGE',
     });
   });
 
@@ -288,4 +287,15 @@ it.each([
 ])('knows whether %s=%s might contain a secret', (name, text, expected) => {
   const variable = VARIABLES.find((known) => known.name === `VAULT_SNAPSHOTD_${name}`)!;
   expect(mightContainSecret(text, variable)).toBe(expected);
+});
+
+it.each([
+  { source: 'key', keys: { drill_schedule: 'anything' }, env: {} },
+  { source: 'variable', keys: {}, env: prefixed({ DRILL_SCHEDULE: '1h' }) },
+])('only warns about the removed $source for drills in the daemon, and names the timer', async ({
+  keys,
+  env,
+}) => {
+  const { ignored } = await loadValid({ 'snapshot.json': { ...LOCAL, ...keys } }, { env });
+  expect(ignored).toEqual([expect.stringContaining('vault-snapshotd-drill.timer')]);
 });

@@ -418,7 +418,6 @@ describe('the list of problems', () => {
           }),
           exampleDestination('b', { last_drill: SUCCESSFUL_DRILL }),
         ],
-        jobs: { drill: exampleJob({ ended_at: ago(2 * HOUR_MS) }) },
       },
       ['attention drill: restore drill failed: no key'],
     ],
@@ -431,17 +430,16 @@ describe('the list of problems', () => {
             last_drill: { ...SUCCESSFUL_DRILL, error: { code: 'failed', message: 'no key' } },
           }),
         ],
-        jobs: { drill: exampleJob({ ended_at: ago(2 * HOUR_MS), failure: ACCESS_DENIED }) },
       },
       [],
     ],
     [
-      'a drill that has just failed on this node',
+      'no failure of the drill job that an earlier version has saved',
       {
         destinations: [exampleDestination('a', { last_drill: SUCCESSFUL_DRILL })],
         jobs: { drill: exampleJob({ failure: ACCESS_DENIED }) },
       },
-      [`attention drill: restore drill failed: ${ACCESS_DENIED.message}`],
+      [],
     ],
     [
       'clock skew in either direction',
@@ -647,7 +645,6 @@ it('shows when each problem started', () => {
       (problem) => `${problem.topic} ${problem.since.slice(11, 16)}`,
     );
   expect(startTimes({ destinations: [s3] })).toEqual(['snapshots 11:30', 'clone 10:00', 'drill 11:00']);
-  expect(startTimes({ jobs: { drill: exampleJob({ failure: ACCESS_DENIED }) } })).toEqual(['drill 09:00']);
 });
 
 describe('the summary', () => {
@@ -865,16 +862,13 @@ describe('the fix for an upload that was refused', () => {
   });
 });
 
-describe.each(['on another host', 'of this daemon'])('stale data in a drill %s', (where) => {
+describe('stale data in a drill', () => {
   const tested = exampleSnapshot(3 * HOUR_MS);
   const error = { code: 'stale', message: 'the data is stale' } as const;
   const problemsWith = (changes: Partial<DestinationState>) => {
-    const isOwn = where === 'of this daemon';
     const last_drill = { ...SUCCESSFUL_DRILL, name: tested.name, at: ago(HOUR_MS), error };
-    const times = { started_at: ago(HOUR_MS), ended_at: ago(HOUR_MS) };
-    const jobs = isOwn ? { drill: exampleJob({ ...times, failure: failure('stale', error.message) }) } : {};
     const destinations = [exampleDestination('s3', { snapshots: [tested], last_drill, ...changes })];
-    return findProblems(exampleState({ destinations, jobs }), NOW);
+    return findProblems(exampleState({ destinations }), NOW);
   };
 
   it('is a problem if the snapshots are on schedule', () => {

@@ -71,6 +71,7 @@ it('returns the facts about an archive', async () => {
       ['core/seal-config', Buffer.from(String(sealConfig?.value))],
     ]),
     suspicious: [],
+    maxBatchBytes: expect.any(Number),
     unknownContents: new Set(),
   });
 });

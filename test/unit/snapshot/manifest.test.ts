@@ -29,6 +29,7 @@ const SUMMARY = {
   sums: '',
   sealedSums: Buffer.alloc(0),
   engines: new Map(),
+  maxBatchBytes: 0,
   unknownContents: new Set<string>(),
   hasNamespaces: false,
   kmsFingerprint: undefined,

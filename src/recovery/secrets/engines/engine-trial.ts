@@ -42,7 +42,14 @@ export async function rehearseEngines(
   let bytes = 0;
   for (const { records } of engines) for (const record of records.values()) bytes += record.length;
   const { servers } = snapshot.summary.meta;
-  const needs = { product, bytes, servers, needsKms: false, extra: 'raw_storage_endpoint = true' };
+  const needs = {
+    product,
+    bytes,
+    batchBytes: bytes,
+    servers,
+    needsKms: false,
+    extra: 'raw_storage_endpoint = true',
+  };
 
   const rehearseAll = async ({ server }: { readonly server: RecoveryServer }) => {
     const trial = await initialize(server);

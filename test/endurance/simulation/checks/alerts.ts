@@ -52,9 +52,8 @@ const NODE_TOPICS = ['vault', 'clock', 'configuration', 'access'];
 
 /** How soon an alert must be resolved after its problem is solved, by topic. The default is an hour. */
 const RESOLVE_WITHIN_MS: Readonly<Record<string, number>> = {
-  // Verifications and drills are retried with backoff.
+  // Verifications are retried with backoff.
   verification: DAY_MS,
-  drill: DAY_MS,
   // After an outage, a host can apply a new "retain" to an old listing. Then it takes some more snapshots.
   missing: 6 * HOUR_MS,
 };
@@ -347,9 +346,6 @@ export class Alerts {
         // If the destination cannot be listed or read, the hosts use their cached state.
         if ((hasOutage || isUnreadable) && acceptsDoubt) return true;
         return this.#hasMissingSnapshots(host, alert, windowMs);
-      case 'drill':
-        // The alert for a failed drill is resolved by the next successful one.
-        return windowMs > 0 && faults.length > 0;
       case 'snapshots':
         return this.#lacksNewSnapshot(host, alert, faults, windowMs);
       default:

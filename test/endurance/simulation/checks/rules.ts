@@ -1,4 +1,4 @@
-// Checks the documented guarantees for snapshots, retention, drills and verifications. `Rules` observes all
+// Checks the documented guarantees for snapshots, retention and verifications. `Rules` observes all
 // daemons, and passes on what they do to the other checks in this folder: alerts.ts, breaks.ts, deletions.ts
 // and schedule.ts. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
 
@@ -14,14 +14,14 @@ import {
   simulatedSnapshotsIn,
   TOPICS_UNTIL_ACCEPTED,
 } from '../model/simulated-cluster.ts';
-import { hoursAt, START_MS, STEP_MS } from '../model/time.ts';
+import { hoursAt, STEP_MS } from '../model/time.ts';
 import { Alerts } from './alerts.ts';
 import { Breaks } from './breaks.ts';
 import { Deletions } from './deletions.ts';
 import { Schedule } from './schedule.ts';
 
-/** The interval of drills and verifications. */
-const DRILL_INTERVAL_MS = 2 * DAY_MS;
+/** The interval of verifications. */
+const VERIFICATION_INTERVAL_MS = 2 * DAY_MS;
 
 export class Rules implements Observer {
   readonly #cluster: SimulatedCluster;
@@ -34,11 +34,6 @@ export class Rules implements Observer {
   readonly #configuredMs = new Map<string, number>();
   /** The last snapshot that retention has deleted, by subject. */
   readonly #deleted = new Map<string, { readonly name: string; readonly atMs: number }>();
-  #drill = {
-    by: undefined as SimulatedHost | undefined,
-    endedMs: START_MS,
-    destinations: [] as readonly string[],
-  };
 
   readonly #isVerbose: boolean;
 
@@ -133,20 +128,6 @@ export class Rules implements Observer {
       );
   }
 
-  onDrill(host: SimulatedHost, startedMs: number, destinations: readonly string[]): void {
-    const { by, endedMs, destinations: recorded } = this.#drill;
-    const hours = ((startedMs - endedMs) / HOUR_MS).toFixed(1);
-    this.#cluster.note(`${host.name}: a drill after ${hours} h`);
-    // Another node can only see the result in a shared bucket, after the drill.
-    const isShared = host.settings.buckets.some(
-      (bucket) => recorded.includes(bucket.name) && bucket.sinceMs < endedMs,
-    );
-    const isKnown = (isShared || by === host) && startedMs > endedMs && host.stateLostMs < endedMs;
-    if (isKnown && startedMs - endedMs < DRILL_INTERVAL_MS - HOUR_MS)
-      this.#cluster.violate(`${host.name} repeats the drill after ${hours} h`);
-    this.#drill = { by: host, endedMs: Date.now(), destinations };
-  }
-
   /** Checks the guarantees that have a deadline. The simulation calls this every half hour. */
   check(): void {
     const { leader, leaderHost: host, settings, hosts } = this.#cluster;
@@ -160,8 +141,6 @@ export class Rules implements Observer {
     }
 
     this.#alerts.check();
-    if (Date.now() - Math.max(this.#drill.endedMs, stateLostMs) > DRILL_INTERVAL_MS + DAY_MS)
-      this.#cluster.violate(`no drill since ${hoursAt(this.#drill.endedMs)}`);
     for (const node of hosts.filter(({ isRunning, isWatcher }) => isRunning && !isWatcher)) {
       this.#checkSpools(node);
       this.#checkMissing(node, 'disk');
@@ -273,7 +252,7 @@ export class Rules implements Observer {
   #checkVerified(subject: string, sinceMs: number): void {
     const verifiedMs = Math.max(sinceMs, this.#verifiedMs.get(subject) ?? 0);
     const isBroken = this.#cluster.faultsWithin(DAY_MS / 2, subject).length > 0;
-    if (Date.now() - verifiedMs > DRILL_INTERVAL_MS + DAY_MS && !isBroken)
+    if (Date.now() - verifiedMs > VERIFICATION_INTERVAL_MS + DAY_MS && !isBroken)
       this.#cluster.violate(`${subject}: no verification since ${hoursAt(verifiedMs)}`);
   }
 

@@ -3,15 +3,13 @@
 import { join } from 'node:path';
 import { NO_LOG } from '../../../../src/base/log.ts';
 import type { Clock } from '../../../../src/base/time/clock.ts';
-import { pause } from '../../../../src/base/time/clock.ts';
-import { HOUR_MS } from '../../../../src/base/units.ts';
-import type { Task } from '../../../../src/cluster/jobs/job.ts';
+import { DAY_MS } from '../../../../src/base/units.ts';
 import { runRetention } from '../../../../src/cluster/jobs/retention-job.ts';
 import { initialState, refreshState } from '../../../../src/cluster/state/refresh-state.ts';
 import { load } from '../../../../src/configuration/load.ts';
 import { DEFAULT_PARTS, type ReplaceableParts } from '../../../../src/daemon/cluster-runner.ts';
 import { type DaemonSignals, runDaemon } from '../../../../src/daemon/daemon.ts';
-import { SnapshotError, throwIfAborted } from '../../../../src/errors.ts';
+import { SnapshotError } from '../../../../src/errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../../../src/monitoring/http/control-client.ts';
 import { type Manifest, renderManifest } from '../../../../src/snapshot/manifest.ts';
 import { drillRecordName } from '../../../../src/snapshot/name.ts';
@@ -46,8 +44,6 @@ export interface Observer {
   onSnapshot(host: SimulatedHost, destination: string, manifest: Manifest): void;
   /** Called before a snapshot is deleted. */
   onDelete(host: SimulatedHost, destination: string, name: string): void;
-  /** Called after a drill. `destinations` are those where its result was stored. */
-  onDrill(host: SimulatedHost, startedMs: number, destinations: readonly string[]): void;
 }
 
 const STOP_TIMEOUT_MS = 90_000;
@@ -93,7 +89,8 @@ export function startSimulatedDaemon(
   const onHangup: DaemonSignals['onHangup'] = (handler) => {
     reload = handler;
   };
-  const parts = partsOf(host, clock, accessTo, cluster, observer);
+  const parts = partsOf(host, clock, accessTo, cluster);
+  startDrillTimer(host, clock, cluster, stop.signal);
   const drivers = simulatedDrivers(accessTo);
   const running = runDaemon(
     {
@@ -154,13 +151,12 @@ function clockOf(host: SimulatedHost): Clock {
   };
 }
 
-/** Returns the parts of the daemon that the simulation replaces: the cluster's clock, Vault and the drills. */
+/** Returns the parts of the daemon that the simulation replaces: the cluster's clock and Vault. */
 function partsOf(
   host: SimulatedHost,
   clock: Clock,
   accessTo: (location: string) => DestinationAccess,
   cluster: SimulatedCluster,
-  observer: Observer,
 ): ReplaceableParts {
   return {
     openCluster(loaded, options) {
@@ -171,33 +167,27 @@ function partsOf(
       const vault = options.isWatcher ? undefined : vaultOn(host, cluster);
       return { ...opened, cluster: { ...opened.cluster, clock, vault } };
     },
-    drillJob: (options) => ({
-      ...DEFAULT_PARTS.drillJob(options),
-      run: (task) => drill(task, host, clock.now, cluster, observer),
-    }),
   };
 }
 
-/**
- * Simulates a drill, and stores the same record as the real command. Some drills take longer than the
- * snapshot interval.
- */
-async function drill(
-  { destinations, report, signal }: Task,
+const DRILL_INTERVAL_MS = 2 * DAY_MS;
+
+/** Simulates a timer that runs drills on the leader's host. It stores the same records as the real command. */
+function startDrillTimer(
   host: SimulatedHost,
-  now: () => Date,
+  clock: Clock,
   cluster: SimulatedCluster,
-  observer: Observer,
-): Promise<void> {
-  const startedMs = Date.now();
-  await pause(Math.random() < 0.2 ? 5 * HOUR_MS : HOUR_MS / 2, signal);
-  throwIfAborted(signal);
-  const names = destinations.map(({ name }) => name);
-  const reached = names.filter((name) => !cluster.faultOf(host.subjectOf(name)));
-  if (reached.length === 0) throw new SnapshotError('not_found', 'there is no snapshot');
-  const file = `manifests/${drillRecordName(now())}`;
-  const bytes = renderManifest(exampleDrillRecord(now()));
-  for (const name of reached) host.objectsAt(name).set(file, { bytes, modifiedAt: new Date() });
-  observer.onDrill(host, startedMs, reached);
-  for (const name of names) report(name, undefined);
+  stop: AbortSignal,
+): void {
+  const drill = () => {
+    if (stop.aborted) return;
+    setTimeout(drill, DRILL_INTERVAL_MS);
+    if (host !== cluster.leaderHost) return;
+    const file = `manifests/${drillRecordName(clock.now())}`;
+    const bytes = renderManifest(exampleDrillRecord(clock.now()));
+    for (const name of host.destinations)
+      if (!cluster.faultOf(host.subjectOf(name)))
+        host.objectsAt(name).set(file, { bytes, modifiedAt: new Date() });
+  };
+  setTimeout(drill, DRILL_INTERVAL_MS - ((Date.now() - START_MS) % DRILL_INTERVAL_MS));
 }

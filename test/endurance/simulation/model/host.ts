@@ -173,7 +173,7 @@ export class SimulatedHost {
     const ignore = () => undefined;
     const onSnapshot: Observer['onSnapshot'] = (...args) => this.#observer.onSnapshot(...args);
     const onDelete: Observer['onDelete'] = (...args) => this.#observer.onDelete(...args);
-    const observer = { onLine: ignore, onSnapshot, onDrill: ignore, onDelete };
+    const observer = { onLine: ignore, onSnapshot, onDelete };
     return new SimulatedHost(NODE_COUNT + 1, this.#cluster, observer, this.#home, contents);
   }
 
@@ -284,7 +284,6 @@ export class SimulatedHost {
     const { everyHours, last, daily, buckets, name } = this.settings;
     const nodeSettings = {
       verify_schedule: '2d',
-      drill_schedule: '2d',
       local_storage: { name: 'disk', where: 'disk' },
     };
     const daemonSettings = {

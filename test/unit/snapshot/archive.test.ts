@@ -33,6 +33,13 @@ const record = (...fields: readonly (readonly number[] | Buffer)[]) => {
   return Buffer.concat([varint(body.length), body]);
 };
 
+it('finds the uncompressed size of the largest batch that a server restores at once', async () => {
+  const small = Array.from({ length: 50_000 }, () => ({ key: 'k', value: Buffer.alloc(1) }));
+  const large = { key: 'k', value: Buffer.alloc(1_000_000) };
+  const archive = buildArchive({ entries: [...small, large, large] });
+  expect(await verifyArchiveBuffer(archive)).toMatchObject({ maxBatchBytes: 2_000_014 });
+});
+
 it('returns the facts about an archive', async () => {
   const servers = [
     { id: 'a', suffrage: 0 },

@@ -88,7 +88,7 @@ export async function refreshState(
   state = { ...state, leader_tried_at: undefined, destinations: listed, key_failure, credentials };
   // The forecast compares the free space with the stored snapshots, so both are refreshed together.
   const hasNewListing = listed.some((destination) => !base.destinations.includes(destination));
-  if (hasNewListing) state = { ...state, disks: await refreshDisks(cluster, state, signal) };
+  if (hasNewListing || !state.disks) state = { ...state, disks: await refreshDisks(cluster, state, signal) };
   // Only the leader writes the canary, and a new leader reports its own failures.
   if (role === 'standby' || !cluster.canary) state = { ...state, canary_failures: undefined };
   if (role === 'standby') state = await askLeader(cluster, base, state, signal);

@@ -112,7 +112,8 @@ function fillCaches({ destinations }: Cluster, state: ClusterState): void {
 
 /** Returns the state without the fields that come from the configuration or change with each refresh. */
 function toSavedState(fullState: ClusterState) {
-  const { at, key, node, role, reason, leads_without_gap_since, vault, destinations, ...state } = fullState;
+  const { at, key, node, role, reason, leads_without_gap_since, disks, vault, destinations, ...state } =
+    fullState;
   const { skew_ms, index, token_expires_at, token_failure, is_assumed, ...savedVault } = vault;
   return {
     ...state,

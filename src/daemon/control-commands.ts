@@ -111,6 +111,7 @@ async function takeSnapshot(
   const reason = tryParse(ManifestSchema.entries.reason, query.get('reason'));
   const keep = { ms: Number(query.get('keep_ms')) || 0, also: query.get('keep_also')?.split(',') ?? [] };
   const runner = findRunner(daemon, clusterName);
+  // Unlike `--once`, which a timer can repeat, this command also ends the backoff of a standby.
   runner.resetLoginBackoff();
   return await runner.takeSnapshot(keep, reason);
 }

@@ -28,6 +28,21 @@ export function intervalMs(rule: ScheduleRule, from: Date): number {
   return nextTime(rule, first).getTime() - first.getTime();
 }
 
+const AVERAGED_INTERVALS = 100;
+const averageIntervals = new WeakMap<ScheduleRule, number>();
+
+/** Unlike `intervalMs`, this is constant even for an uneven schedule, such as one for office hours. */
+export function averageIntervalMs(rule: ScheduleRule, from: Date): number {
+  const known = rule.kind === 'interval' ? rule.everyMs : averageIntervals.get(rule);
+  if (known !== undefined) return known;
+  const first = nextTime(rule, from);
+  let last = first;
+  for (let count = 0; count < AVERAGED_INTERVALS; count++) last = nextTime(rule, last);
+  const averageMs = (last.getTime() - first.getTime()) / AVERAGED_INTERVALS;
+  averageIntervals.set(rule, averageMs);
+  return averageMs;
+}
+
 /**
  * Returns the delay after this many consecutive failures. It starts at `firstMs` and doubles up to `maxMs`.
  */

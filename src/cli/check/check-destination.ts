@@ -96,8 +96,8 @@ async function checkContents(
   signal: AbortSignal,
 ): Promise<ListedDestination> {
   const { storage } = destination;
-  // The forecast of the free space only needs the size of the latest two snapshots, and how many there are.
-  const { snapshots, count } = await listSnapshots(destination, { clusterId: cluster.id, limit: 2 }, signal);
+  // The forecast of the free space only needs the size of the latest snapshot, and how many there are.
+  const { snapshots, count } = await listSnapshots(destination, { clusterId: cluster.id, limit: 1 }, signal);
   const [latest] = snapshots;
   await refuseOtherCluster(cluster, storage.name, latest && clusterIdOf(latest), signal);
   return { name: storage.name, snapshots, count };

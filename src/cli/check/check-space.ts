@@ -7,9 +7,9 @@ import {
   type Growth,
 } from '../../cluster/space/forecast.ts';
 import {
-  estimateSnapshotSize,
   FIRST_SNAPSHOT_BYTES,
   type ListedDestination,
+  latestSnapshotSize,
   measureDestinations,
   measureSpool,
 } from '../../cluster/space/measure-space.ts';
@@ -39,7 +39,7 @@ export async function checkSpace(
     listed.some(({ name }) => name === storage.name),
   );
   const spaces = await measureDestinations(destinations, spool, stop);
-  const snapshotBytes = estimateSnapshotSize(listed);
+  const snapshotBytes = latestSnapshotSize(listed);
   const context = { destinations, listed, spaces, now: cluster.clock.now() };
   return {
     spool: { check: 'spool', ...judgeSpool(spool, snapshotBytes ?? FIRST_SNAPSHOT_BYTES) },
@@ -79,7 +79,7 @@ function judgeDestination(
   const room = `room for ${describeRoom(space, snapshotBytes)}`;
   const lackingBytes = neededBytes(space, snapshotBytes) + eventually * snapshotBytes - space.freeBytes;
   if (!isUnlimited && lackingBytes > 0) {
-    const fix = `lower "retain", or add ${formatBytes(lackingBytes)}`;
+    const fix = `keep ${Math.ceil(lackingBytes / snapshotBytes)} fewer, or add ${formatBytes(lackingBytes)}`;
     return {
       result: 'note',
       detail: `"retain" will not fit: there is ${room}, but it keeps ${eventually} more: ${fix}`,

@@ -10,12 +10,7 @@ import { probeName } from '../../storage/probe/probe-files.ts';
 import { writeSnapshotCanary } from '../canary.ts';
 import type { Destination } from '../cluster.ts';
 import { findMountsBeforeSnapshot } from '../mounts.ts';
-import {
-  estimateSnapshotSize,
-  FIRST_SNAPSHOT_BYTES,
-  measureDestinations,
-  measureSpool,
-} from '../space/measure-space.ts';
+import { estimateSnapshotSize, measureDestinations, measureSpool } from '../space/measure-space.ts';
 import { NEVER_RUN } from '../state/cluster-state.ts';
 import { findForeignDestinations, findWrongClusterError } from '../wrong-cluster.ts';
 import { failDelivery, type SnapshotRun } from './deliver.ts';
@@ -46,7 +41,7 @@ export async function prepare(run: SnapshotRun): Promise<PreparedRun> {
   const written = await writeSnapshotCanary(cluster, run);
   const foreign = findForeignDestinations(cluster, state, facts.cluster_id);
 
-  const snapshotBytes = estimateSnapshotSize(state.destinations) ?? FIRST_SNAPSHOT_BYTES;
+  const snapshotBytes = estimateSnapshotSize(state.destinations);
   // The temporary file of an older snapshot can still occupy the space, because its upload is slow. Cancel
   // that upload, so that the other destinations get the new snapshot.
   if (findLackOfSpace(await measureSpool(cluster), snapshotBytes)) await run.displaceOlderRuns();

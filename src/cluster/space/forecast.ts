@@ -1,7 +1,7 @@
 // Predicts how many snapshots the destinations on a disk will add before retention keeps their number constant.
 // This file does no I/O.
 
-import { intervalMs } from '../../base/time/schedule.ts';
+import { averageIntervalMs } from '../../base/time/schedule.ts';
 import { DAY_MS, formatBytes, formatCount, HOUR_MS } from '../../base/units.ts';
 import { keepsEverything, type RetentionPolicy } from '../../configuration/keys/retention.ts';
 import type { SnapshotError } from '../../errors.ts';
@@ -38,7 +38,7 @@ export function forecastGrowth(space: Space, { destinations, listed, spaces, now
     if (!sharing.some(({ destination }) => destination === storage.name)) continue;
     const { snapshots = [], count = snapshots.length } =
       listed.find(({ name }) => name === storage.name) ?? {};
-    const everyMs = intervalMs(rule, now);
+    const everyMs = averageIntervalMs(rule, now);
     const countAdded = (historyMs: number) => Math.max(0, countRetained(retain, everyMs, historyMs) - count);
 
     const runs = Math.min(

@@ -24,15 +24,21 @@ export interface ListedDestination {
   readonly count?: number;
 }
 
+/** Returns the size of the latest snapshot at any destination. Forecasts use it. */
+export function latestSnapshotSize(destinations: readonly ListedDestination[]): number | undefined {
+  const latest = destinations.flatMap(({ snapshots }) => snapshots.find(isVerifiedRegularSnapshot) ?? []);
+  return latest.sort((a, b) => (a.taken_at < b.taken_at ? 1 : -1))[0]?.size;
+}
+
 /**
- * Estimates the size of the next snapshot, unless there is none yet. It uses the smallest of the latest two
- * snapshots of every destination, because an attacker could add a huge one to make every disk seem too small.
+ * Returns the size that a run expects until it knows the real one. It is the smallest of the latest two snapshots
+ * of every destination, because an attacker could add a huge one to make every disk seem too small.
  */
-export function estimateSnapshotSize(destinations: readonly ListedDestination[]): number | undefined {
+export function estimateSnapshotSize(destinations: readonly ListedDestination[]): number {
   const latest = destinations.flatMap(({ snapshots }) =>
     snapshots.filter(isVerifiedRegularSnapshot).slice(0, 2),
   );
-  return latest.length > 0 ? Math.min(...latest.map(({ size }) => size)) : undefined;
+  return latest.length > 0 ? Math.min(...latest.map(({ size }) => size)) : FIRST_SNAPSHOT_BYTES;
 }
 
 export async function measureSpool({ spools, recipients }: Cluster): Promise<Space> {

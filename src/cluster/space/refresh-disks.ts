@@ -1,11 +1,12 @@
 import { HOUR_MS } from '../../base/units.ts';
 import { ignoreCodes } from '../../errors.ts';
+import type { Space } from '../../storage/disk-space.ts';
 import type { Cluster } from '../cluster.ts';
 import { type ClusterState, type DiskState, toFailure } from '../state/cluster-state.ts';
 import { findComingShortage, forecastGrowth } from './forecast.ts';
 import {
-  estimateSnapshotSize,
   FIRST_SNAPSHOT_BYTES,
+  latestSnapshotSize,
   measureLocalDestinations,
   measureSpool,
 } from './measure-space.ts';
@@ -19,7 +20,7 @@ export async function refreshDisks(
   state: ClusterState,
   signal: AbortSignal,
 ): Promise<readonly DiskState[]> {
-  const { destinations, clock, listings } = cluster;
+  const { destinations, clock, listings, log } = cluster;
   const { destinations: listed, disks: previous = [] } = state;
   const now = clock.now();
   if (state.role === 'watcher' || shouldWaitForRun(state, now)) return previous;
@@ -30,19 +31,23 @@ export async function refreshDisks(
   const failing = listed.filter(({ name, failure }) => failure || listings.has(name)).map(({ name }) => name);
   const working = destinations.filter(({ storage }) => !failing.includes(storage.name));
   const spaces = await measureLocalDestinations(working, spool, signal);
-  const snapshotBytes = estimateSnapshotSize(listed);
+  const snapshotBytes = latestSnapshotSize(listed);
+
+  const findShortage = (space: Space) => {
+    // Only the leader adds snapshots. They never affect the spool, because local destinations stop first.
+    const isGrowing = space !== spool && state.leads_since !== undefined && snapshotBytes !== undefined;
+    const added = isGrowing ? forecastGrowth(space, { destinations, listed, spaces, now }).soon : 0;
+    return findComingShortage(space, snapshotBytes ?? FIRST_SNAPSHOT_BYTES, added);
+  };
+  // One warning about the spool's disk is enough.
+  const isSpoolCovered = spaces.some((space) => space.disk?.id === spool.disk?.id && findShortage(space));
 
   const measured = [spool, ...spaces].map((space): DiskState => {
     const { destination, freeBytes } = space;
-    // Only the leader adds snapshots, and they never use the spool's room.
-    const isGrowing = space !== spool && state.leads_since !== undefined && snapshotBytes !== undefined;
-    const added = isGrowing ? forecastGrowth(space, { destinations, listed, spaces, now }).soon : 0;
-    // A destination on the spool's disk warns earlier than the spool, and one warning is enough.
-    const isCovered = space === spool && spaces.some(({ disk }) => disk?.id === spool.disk?.id);
-    const error = isCovered
-      ? undefined
-      : findComingShortage(space, snapshotBytes ?? FIRST_SNAPSHOT_BYTES, added);
+    const error = space === spool && isSpoolCovered ? undefined : findShortage(space);
     const earlier = previous.find((disk) => disk.destination === destination)?.shortage;
+    if (error && !earlier)
+      log.warn({ event: 'disk_space_low', destination, err: error }, 'running out of disk space');
     const shortage = error && toFailure(error, now, earlier);
     return { destination, free_bytes: freeBytes, measured_at: now.toISOString(), shortage };
   });

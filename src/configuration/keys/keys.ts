@@ -216,6 +216,10 @@ export const GENERAL_KEYS = {
       '`vault` or `bao` binary to start. Default: the one in `PATH`. ' +
         'Or the URL of an empty server that you start and isolate yourself.',
     ),
+    skip_memory_check: defineKey(
+      'flag',
+      'Start the isolated server even if too little memory seems to be available. Do not set this on a Vault node.',
+    ),
     seal_file: defineKey('path', 'File with the `seal` stanza of the cluster. Required for auto-unseal.'),
     probe: defineKey(
       'servers',

@@ -23,6 +23,7 @@ import { nameSnapshot } from '../../snapshot/name.ts';
 import { type IncomingSnapshot, type ReceivedSnapshot, receive } from '../../snapshot/receive.ts';
 import { signManifest } from '../../snapshot/signature.ts';
 import { storeSnapshot } from '../../storage/snapshots/store-snapshot.ts';
+import type { Storage } from '../../storage/storage.ts';
 import { findLeader } from '../../vault/leader.ts';
 import { MountReader } from '../../vault/mount-reader.ts';
 import { readSnapshot } from '../../vault/snapshot.ts';
@@ -144,20 +145,11 @@ async function saveWithoutDaemon(
   let received: ReceivedSnapshot | undefined;
   try {
     received = await receive({ ...incoming, onProgress }, spools, signal);
-    // Before a restore, only Vault's reserve has to stay free. The room for later snapshots can wait.
-    const { stored_bytes } = (await received.manifest()).manifest;
-    const disk = await destination.storage.measureDisk(signal);
-    if (disk)
-      requireSpace(
-        destination.storage.name,
-        'storage_no_space',
-        disk.freeBytes,
-        disk.reserveBytes + stored_bytes,
-      );
+    const snapshot = await withReserveCheck(received, destination.storage, signal);
     // Ignore a fixed file name that the destination might have (`staticName`). Under that name, the safety
     // snapshot would overwrite the snapshot that we are about to restore.
     const folder = { ...destination, staticName: undefined, signatures };
-    const { stored, manifest } = await storeSnapshot(folder, received, retries, signal);
+    const { stored, manifest } = await storeSnapshot(folder, snapshot, retries, signal);
     if (destination.signatures && !signatures) {
       const fix = `on a node, run "vault-snapshotd verify ${manifest.name} --sign"`;
       print(`this host cannot sign, so expect an alert: ${fix}`);
@@ -167,6 +159,27 @@ async function saveWithoutDaemon(
     endStep();
     await received?.close();
   }
+}
+
+/**
+ * Makes a copy to a local disk fail if it would use Vault's reserve. A hard link reads nothing, so it always fits.
+ * Unlike a regular run, this leaves no room for the next spool, because the restore matters more.
+ */
+async function withReserveCheck(
+  received: ReceivedSnapshot,
+  storage: Storage,
+  signal: AbortSignal,
+): Promise<ReceivedSnapshot> {
+  const { stored_bytes } = (await received.manifest()).manifest;
+  const disk = await storage.measureDisk(signal);
+  if (!disk) return received;
+  return {
+    ...received,
+    async *read(readSignal) {
+      requireSpace(storage.name, 'storage_no_space', disk.freeBytes, disk.reserveBytes + stored_bytes);
+      yield* received.read(readSignal);
+    },
+  };
 }
 
 /**

@@ -166,7 +166,8 @@ async function withOwnServer<Result>(
   // such check, because root has named it on the command line.
   if (host.isRoot && !recovery.binary)
     await requireTrustedProgram('drill.server', configuredBinary ?? binary);
-  requireServerMemory(batchBytes, [...(await readHostMemory()), ...(await readCgroupMemory())]);
+  if (!loaded.values.drill.skip_memory_check)
+    requireServerMemory(batchBytes, [...(await readHostMemory()), ...(await readCgroupMemory())]);
   const { identities, ...stanzas } = await prepareStanzas(recovery, needsKms);
   requireSpace(stateDirectory, 'spool_failed', await usableSpaceAt(stateDirectory), COPIES_ON_DISK * bytes);
 
@@ -253,7 +254,7 @@ async function withExternalServer<Result>(
   const { loaded, host, stateDirectory, print, signal } = recovery;
   const { seal_file, allow = [] } = loaded.values.drill;
   // The server shares our network, and so our host. But it has its own cgroup, which we cannot see.
-  requireServerMemory(batchBytes, await readHostMemory());
+  if (!loaded.values.drill.skip_memory_check) requireServerMemory(batchBytes, await readHostMemory());
   const { seals } = await readStanzas(seal_file, needsKms, trustedUsersOf(host));
   const allowedAddresses = [...seals.flatMap(namedKmsAddresses), ...allow.map(splitHostPort)];
 

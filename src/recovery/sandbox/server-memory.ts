@@ -29,7 +29,7 @@ export function requireServerMemory(batchBytes: number, limits: readonly Availab
     `but ${formatBytes(bytes)} is available ${cgroup ? `in the cgroup ${cgroup}` : 'on this host'}`;
   const advice = cgroup
     ? 'raise the memory limit of the container, or MemoryMax= of the systemd unit or slice'
-    : 'run this on a host with more free memory (docs/sizing.md)';
+    : 'run this on a host with more free memory (docs/sizing.md). If no Vault runs here, you can set "drill.skip_memory_check"';
   throw new SnapshotError('failed', fact, { advice });
 }
 

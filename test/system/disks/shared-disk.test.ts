@@ -105,7 +105,7 @@ it('says in "check" whether "retain" will fit, and only warns if it will not', a
   await host.configure({ retain: 30 });
   expect(await checkSpace()).toMatchObject({
     result: 'note',
-    detail: expect.stringMatching(/"retain" will not fit: .* but it keeps 27 more: lower "retain", or add/),
+    detail: expect.stringMatching(/"retain" will not fit: .* but it keeps 27 more: keep \d+ fewer, or add/),
   });
 });
 

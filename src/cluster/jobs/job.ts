@@ -2,7 +2,7 @@
 // what the loop passes to a run. A job only declares what triggers it. `nextRun` in this file works out the
 // time from the saved state, so no restart, reload or long run can change a schedule.
 //
-// - `snapshot-job.ts` takes a snapshot, with the steps in `prepare.ts`, `sequence.ts` and `deliver.ts`.
+// - `snapshot-job.ts` takes a snapshot, with the steps in `prepare.ts` and `deliver.ts`.
 // - `retention-job.ts` decides which old snapshots to delete, and `delete-snapshots.ts` deletes them.
 // - `retain-check-job.ts` lets a standby contradict a `retain` that keeps less than its own.
 // - `verification-job.ts` reads stored snapshots again to find damage.

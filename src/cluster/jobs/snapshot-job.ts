@@ -23,7 +23,6 @@ import { deliver, type SnapshotRun, type StoredCopy } from './deliver.ts';
 import type { Job, Task } from './job.ts';
 import { type PreparedRun, prepare } from './prepare.ts';
 import { logRunFailure, logRunResult, logUnknownContents } from './run-log.ts';
-import { raiseSequenceNumbers } from './sequence.ts';
 
 /** The result of a run. `snapshot --json` prints it, so its field names are public. */
 export interface RunResult {
@@ -239,7 +238,6 @@ function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnap
       const runFacts = {
         ...written,
         ...stored,
-        sequence: written.canary && (await raiseSequenceNumbers(run.cluster, prepared.destinations, run)),
         reason: run.reason,
         keep: toKeepField(takenAt, run.keep),
         taken_at: takenAt.toISOString(),

@@ -173,8 +173,8 @@ const JobStateSchema = v.object({
 });
 export type JobState = Parsed<typeof JobStateSchema>;
 
-/** The writes to Vault in each snapshot run: the canary, and two of the secrets next to it. */
-const CanaryStepSchema = v.picklist(['canary', 'sequence', 'latest']);
+/** The writes to Vault in each snapshot run: the canary, and the name of the latest snapshot next to it. */
+const CanaryStepSchema = v.picklist(['canary', 'latest']);
 export type CanaryStep = Parsed<typeof CanaryStepSchema>;
 
 const CanaryFailureSchema = v.object({

@@ -3,7 +3,7 @@
 
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
-import { showsClone } from '../../catalog/breaks.ts';
+import { describeSign, hasTooManyBreaks } from '../../catalog/breaks.ts';
 import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
 import {
   type ClusterState,
@@ -77,18 +77,16 @@ function sayMissing({ length }: readonly unknown[], noun: string): string {
   return `${formatCount(length, noun)} ${length === 1 ? 'is' : 'are'} missing`;
 }
 
-/**
- * Checks that no clone of the cluster stores its snapshots here. With a clone, the breaks switch back and
- * forth between two histories.
- */
+/** Reports frequent breaks in the history. Usually, a clone of the cluster stores its snapshots here, too. */
 function* checkClone(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const breaks = destination.catalog?.breaks ?? [];
-  if (!showsClone(breaks)) return;
+  if (!hasTooManyBreaks(breaks)) return;
   const hosts = listNames([...new Set(breaks.map(({ node }) => node))].sort());
+  const signs = [...new Set(breaks.map(describeSign))].join('; ');
   const fact =
-    'a clone of this cluster stores snapshots here too, ' +
-    `so retention is paused (noticed at snapshots from ${hosts})`;
-  const advice = advise`stop the clone or give it its own prefix. Then run ${cli('snapshot')} on the
+    `retention is paused, because a clone might store snapshots here: ${breaks.length} snapshots ` +
+    `from ${hosts} do not continue the previous one (${signs})`;
+  const advice = advise`if there is one, stop the clone or give it its own prefix. Then run ${cli('snapshot')} on the
     original's leader, and ${acceptCommand('clone', [destination], state)}.
     ${cli('list')} shows the host of each snapshot. If you delete those of the clone,
     also run ${acceptCommand('missing', [destination], state)}`;

@@ -65,7 +65,6 @@ export function* checkJobs(state: ClusterState): Generator<ProblemDraft> {
 
 const CANARY_PREFIXES = {
   canary: 'snapshots have no canary: ',
-  sequence: 'snapshots have no sequence number: ',
   latest: 'other nodes cannot see the latest snapshot: ',
 } as const satisfies Record<CanaryStep, string>;
 

@@ -1,5 +1,5 @@
 import { formatTime } from '../../base/units.ts';
-import { BREAK_WINDOW_MS, describeSign, recentBreaks, showsClone } from '../../catalog/breaks.ts';
+import { BREAK_WINDOW_MS, describeSign, hasTooManyBreaks, recentBreaks } from '../../catalog/breaks.ts';
 import { lastSnapshot } from '../../cluster/due.ts';
 import { type ClusterState, type DestinationState, latestDrill } from '../../cluster/state/cluster-state.ts';
 import { describePolicy } from '../../configuration/keys/retention.ts';
@@ -27,7 +27,7 @@ function describeLowerRetain({ catalog }: DestinationState, state: ClusterState)
 function describeLatestBreak({ catalog }: DestinationState, now: Date): string | undefined {
   const breaks = catalog?.breaks ?? [];
   const latest = recentBreaks(breaks, now).at(-1);
-  if (!latest || showsClone(breaks)) return undefined;
+  if (!latest || hasTooManyBreaks(breaks)) return undefined;
   const takenMs = timeOfFile(latest.name);
   const sign = `${describeSign(latest)} before ${formatTime(new Date(takenMs))}`;
   return `${sign}. Retention keeps the earlier snapshots until ${formatTime(new Date(takenMs + BREAK_WINDOW_MS))}`;

@@ -15,9 +15,9 @@ import * as api from '../../vault/api.ts';
 import { findRestoreEvidence } from '../../vault/canary.ts';
 import type { VaultRequest } from '../../vault/http/server.ts';
 import { findEngine } from '../../vault/kv.ts';
+import { withCanaryAccess } from '../live-canary.ts';
 import type { Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
-import { withCanaryAccess } from '../select/live-canary.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 import type { RestoreTarget } from './target.ts';
 

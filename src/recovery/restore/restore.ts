@@ -334,7 +334,7 @@ const SNAPSHOT_RETRIES = { clock: systemClock, everyMs: 3_000, timeoutMs: MINUTE
 
 /**
  * Takes a snapshot of the restored cluster, and returns any problems. Its manifest records the restore, so
- * that the daemon does not mistake the rollback for a mass deletion or a clone. Without it, the latest snapshot
+ * that the daemon does not mistake the rollback for a mass deletion. Without it, the latest snapshot
  * would also still have the unwanted state that the restore has just replaced.
  */
 async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> {

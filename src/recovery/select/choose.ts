@@ -6,11 +6,11 @@
 // new name is only used after a confirmation.
 //
 // - `timeline.ts` describes every snapshot that is known to have existed, and `read-timeline.ts` collects them,
-//   with the help of `live-canary.ts`. `candidates.ts` describes the copies that a recovery can try.
+//   with the help of `../live-canary.ts`. `candidates.ts` describes the copies that a recovery can try.
 // - `timeline-walk.ts` goes back through the timeline, and `read-snapshot.ts` downloads and verifies a copy.
 // - `decide.ts` says whether to use a snapshot, to ask, or to refuse.
 // - `unseen-leader.ts` detects that another node might have snapshots on its own disk.
-// - `warning-signs.ts` detects a snapshot that might be forged, or from a clone of the cluster.
+// - `warning-signs.ts` detects a snapshot that might be forged, and `clone-check.ts` one from a clone.
 // - `deletion-warning.ts` detects that the latest snapshot is from after a mass deletion.
 // - `missing-copies.ts` selects the snapshots that the `copy` command copies to a destination.
 
@@ -19,10 +19,11 @@ import { hasCode, SnapshotError } from '../../errors.ts';
 import type { Spool } from '../../snapshot/spool.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import type { Candidate } from './candidates.ts';
+import { confirmNotFromClone } from './clone-check.ts';
 import { findDeletionWarning } from './deletion-warning.ts';
 import { fetchCandidate, type Snapshot } from './read-snapshot.ts';
 import { limitGaps, TimelineWalk, type WalkRequest } from './timeline-walk.ts';
-import { findSignOfClone, findSignOfReplay } from './warning-signs.ts';
+import { findSignOfReplay } from './warning-signs.ts';
 
 /**
  * Chooses a snapshot, reads it from the first destination with an intact copy, and passes it to `work`.
@@ -109,21 +110,6 @@ export async function confirmNotReplayed(
   if (doubt && forgeryCheck === 'warn') recovery.print(doubt.message);
   else if (doubt) await confirmOrThrow(recovery, doubt, `Use ${name}?`);
   return { ...snapshot, forgeryCheck, doubt };
-}
-
-/** Warns if the snapshot might be from a clone of the cluster. A recovery then needs a confirmation. */
-async function confirmNotFromClone(
-  recovery: Recovery,
-  { request, timeline }: TimelineWalk,
-  snapshot: Snapshot,
-): Promise<void> {
-  const sign = snapshot.doubt ? undefined : findSignOfClone(snapshot, timeline.listed);
-  if (sign === undefined) return;
-  const usesData = request.purpose === 'use data' || request.purpose === 'pod bootstrap';
-  // A cluster that is lost again soon after a bootstrap has the same sign, and must still come back unattended.
-  const hasNoWayToCheck = !recovery.live && !recovery.confirm && timeline.seesAllSnapshots;
-  if (usesData && !hasNoWayToCheck) await confirmOrThrow(recovery, sign, `Use ${snapshot.name}?`);
-  else recovery.print(sign.message);
 }
 
 function explainNoSnapshot(walk: TimelineWalk): SnapshotError {

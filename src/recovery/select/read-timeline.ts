@@ -12,10 +12,10 @@ import { graceMs } from '../../cluster/due.ts';
 import { formatMessage, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import { snapshotNameOf, takenAt } from '../../snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
+import { readAnnouncedSnapshot } from '../live-canary.ts';
 import type { Recovery } from '../recovery.ts';
 import { findNamed, openArchiveFile, type SnapshotSelector } from './candidates.ts';
 import { mightHideData, type TimelineGap } from './decide.ts';
-import { readAnnouncedSnapshot } from './live-canary.ts';
 import {
   describeCopies,
   mergeCopies,
@@ -121,6 +121,7 @@ async function listTimeline(recovery: Recovery, before: Date | undefined, limit:
     blindSpots,
     listed,
     seesAllSnapshots,
+    announcedName: announced?.name,
     truncatedBefore: cutoffMs > 0 ? new Date(cutoffMs) : undefined,
   };
 }

@@ -26,6 +26,8 @@ export interface Timeline {
   readonly listed: readonly ListedSnapshot[];
   /** Whether all destinations have snapshots and are shared by the nodes, so that none can be anywhere else. */
   readonly seesAllSnapshots: boolean;
+  /** The snapshot that the running cluster names as its latest, next to its canary. */
+  readonly announcedName?: string | undefined;
   /** This is set if `entries` leaves out the snapshots from before this time. */
   readonly truncatedBefore?: Date | undefined;
 }

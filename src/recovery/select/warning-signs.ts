@@ -1,19 +1,13 @@
 // Detects signs that an intact snapshot is not what it seems to be. An attacker with write access to a
 // destination could store an old snapshot under a new name (a *replay*), so that a restore brings back
-// revoked tokens. A snapshot could also come from a clone of the cluster. Each check returns an error that
-// describes the sign, or undefined. This file does no I/O.
+// revoked tokens. Each check returns an error that describes the sign, or undefined. This file does no I/O.
 
 import type { Secret } from '../../base/secret.ts';
 import { formatTime, HOUR_MS, WEEK_MS } from '../../base/units.ts';
-import { describeBreak, findBreaks } from '../../catalog/breaks.ts';
 import { hasCode, SnapshotError } from '../../errors.ts';
 import type { ArchiveSummary } from '../../snapshot/archive/archive.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
-import {
-  findRestores,
-  isVerifiedRegularSnapshot,
-  type StoredSnapshot,
-} from '../../snapshot/stored-snapshot.ts';
+import { isVerifiedRegularSnapshot, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import type { ListedSnapshot } from './timeline.ts';
 
 interface VerifiedSnapshot {
@@ -98,37 +92,6 @@ function findPredecessors(listed: readonly ListedSnapshot[], takenAt: Date): rea
   );
   const firstTooOld = earlier.findIndex((snapshot) => isTooOldToCompare(snapshot, takenAt));
   return firstTooOld < 0 ? earlier : earlier.slice(0, firstTooOld + 1);
-}
-
-/**
- * Detects that the snapshot might be from a clone of the cluster. The sign is a break in the preceding two
- * days. A single break is enough, because the clone might have taken all snapshots since the break.
- * Signatures do not help here, because a clone has the same signing key.
- */
-export function findSignOfClone(
-  { name, takenAt }: { readonly name: string; readonly takenAt: Date },
-  listed: readonly ListedSnapshot[],
-): SnapshotError | undefined {
-  const compared = listed.filter(
-    (snapshot) => new Date(snapshot.taken_at) <= takenAt && !isTooOldToCompare(snapshot, takenAt),
-  );
-  const restores = findRestores([{ snapshots: compared }], takenAt);
-  const context = { now: takenAt, restores, isNew: () => true };
-  // Only the first break matters. Before a later one, the snapshots can already be from the clone.
-  const [firstBreak] = findBreaks(compared, [], context);
-  if (!firstBreak) return undefined;
-  const addSnapshot = (chosen: string) => {
-    const host = compared.find((snapshot) => snapshot.name === chosen)?.manifest?.node ?? 'an unknown host';
-    return `add --snapshot ${chosen} (from ${host})`;
-  };
-  const fact = describeBreak(firstBreak);
-  return new SnapshotError('refused', `might be from a clone of this cluster: ${fact}`, {
-    subject: name,
-    advice:
-      'choose a snapshot from a host of this cluster. ' +
-      `For the data from before that change, ${addSnapshot(firstBreak.previous.name)}. ` +
-      `For later data, ${addSnapshot(name)}`,
-  });
 }
 
 /**

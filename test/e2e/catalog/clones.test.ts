@@ -7,8 +7,9 @@ import { join } from 'node:path';
 import { describe, expect } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
-import { ProgramHost, stopDaemon, topicsOf } from '../../support/catalog/program-host.ts';
+import { createSigningKey, ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
+import type { Settings } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { removeVault } from '../../support/servers/vault/vault.ts';
@@ -63,15 +64,15 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
    * Production takes three snapshots with `retain: 3`. Then a clone of the first one takes three with
    * `retain: 1`, and with a higher raft index and term.
    */
-  async function runClone(nodeId: string) {
+  async function runClone(nodeId: string, changes: Settings = {}) {
     const production = await startProduction();
     const directory = await SnapshotDirectory.create();
-    const settings = { ...directory.settings(), retain: 3 };
+    const settings = { ...directory.settings(), retain: 3, ...changes };
     const productionHost = await ProgramHost.create(production, settings, 'production');
     const productionSnapshots = await productionHost.takeSnapshots(3);
     const clone = await bootstrap(production, join(directory.path, productionSnapshots[0]!), { nodeId });
     await holdElections(clone);
-    await createEngine(clone);
+    for (let write = 0; write < 30; write++) await clone.write(SECRET, { value: write });
     await clone.write(SECRET, { value: 'staging' });
     const cloneHost = await ProgramHost.create(clone, { ...settings, retain: 1 }, 'staging');
     const cloneSnapshots = await cloneHost.takeSnapshots(3);
@@ -95,8 +96,17 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
     expect(await readSecret(production)).toBeUndefined();
 
     const next = await host.takeSnapshot();
+    expect(host.alerts).toEqual([]);
+    const fromClone = await fixture.cloneHost.takeSnapshot();
+    const last = await host.takeSnapshot();
     expect(host.alerts).toEqual(['clone']);
-    expect(await directory.snapshots()).toEqual([...productionSnapshots, ...cloneSnapshots, next]);
+    expect(await directory.snapshots()).toEqual([
+      ...productionSnapshots,
+      ...cloneSnapshots,
+      next,
+      fromClone,
+      last,
+    ]);
     const refusal = JSON.stringify(await host.run('restore'));
     expect(refusal).toContain('if the host staging belongs to a clone');
 
@@ -113,7 +123,7 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
     ]);
     await stopDaemon(daemon);
 
-    await directory.delete(...cloneSnapshots);
+    await directory.delete(...cloneSnapshots, fromClone);
     await host.accept('missing');
     expect(await host.topics()).toEqual(['clone']);
     await host.accept('clone');
@@ -125,28 +135,36 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
   });
 
   itConcurrent(
-    "is reported as soon as production's daemon starts, long before its next snapshot, and by --once",
+    "does not give a recovery its value, even if the latest snapshot is production's",
     async () => {
-      const { productionHost: host } = await runClone('staging-0');
+      const { production, productionHost: host } = await runClone('staging-0', {
+        signing_key: await createSigningKey(),
+      });
+      await production.request('DELETE', SECRET, undefined, production.rootToken);
+      await production.write('app/newer', { value: 'production' });
+      await host.takeSnapshot();
+      await production.request('DELETE', 'app/newer', undefined, production.rootToken);
+      const flags = ['--yes', '--keys', await writeKeys(production, host)];
 
-      const daemon = host.startDaemon();
-
-      await host.untilStatus('the clone', ({ problems }) => topicsOf(problems).includes('clone'));
-      await stopDaemon(daemon);
-
-      expect(await host.run('--once')).toMatchObject({ code: 0, problems: [{ topic: 'clone' }] });
+      expect(JSON.stringify(await host.run('recover', SECRET, ...flags))).toContain('might be from a clone');
+      expect(await readSecret(production)).toBeUndefined();
+      // The running cluster continues the latest snapshot, so that one needs no confirmation.
+      expect(await host.run('recover', 'app/newer', ...flags)).toMatchObject({
+        code: 0,
+        rows: [{ result: 'recovered' }],
+      });
     },
   );
 });
 
 describe.concurrent('a cluster that was bootstrapped from an older snapshot', () => {
-  itConcurrent('reports no mass deletion, and keeps the snapshots from before for two days', async () => {
+  itConcurrent('causes no alert, and keeps the snapshots from before for two days', async () => {
     const lost = await startProduction();
     const directory = await SnapshotDirectory.create();
     const host = await ProgramHost.create(lost, { ...directory.settings(), retain: 2 });
     host.clock.offsetMs = -(2 * DAY_MS + HOUR_MS);
     const older = await host.takeSnapshot();
-    await createEngine(lost);
+    await holdElections(lost);
     const beforeBootstrap = await host.takeSnapshot();
     await removeVault(lost);
 
@@ -196,52 +214,66 @@ describe.concurrent('a cluster with a canary', () => {
     return { vault, directory, host };
   }
 
-  itConcurrent(
-    'names the last snapshot from before a manual restore when you recover a lost secret',
-    async () => {
-      const { vault, directory, host } = await createFixture();
-      const [, older] = await host.takeSnapshots(2);
-      await vault.write('app/newer', { value: 'lost' });
-      const beforeRestore = await host.takeSnapshot();
-      await vault.write(SECRET, { value: 'changed' });
-      await vault.cli(['operator', 'raft', 'snapshot', 'restore', join(directory.path, older!)]);
-      await until('the restore to end', async () => Object(await readSecret(vault)).value === 'production');
-      await host.takeSnapshots(2);
-      const recover = ['recover', 'app/newer', '--yes', '--keys', await writeKeys(vault, host)];
-
-      const refused = await host.run(...recover);
-      const recovered = await host.run(...recover, '--snapshot', beforeRestore);
-
-      expect(JSON.stringify(refused)).toContain(
-        `For the data from before that change, add --snapshot ${beforeRestore}`,
-      );
-      expect(recovered).toMatchObject({ code: 0, rows: [{ path: 'app/newer', result: 'recovered' }] });
-    },
-  );
-
-  itConcurrent('logs what it has seen if someone deletes the sequence numbers', async () => {
-    const { vault, host } = await createFixture();
+  itConcurrent('recovers a secret that a manual restore has lost', async () => {
+    const { vault, directory, host } = await createFixture();
+    const [, older] = await host.takeSnapshots(2);
+    await vault.write('app/newer', { value: 'lost' });
     await host.takeSnapshot();
-    await vault.request('DELETE', `${CANARY}-sequence`, undefined, vault.rootToken);
+    await vault.write(SECRET, { value: 'changed' });
+    await vault.cli(['operator', 'raft', 'snapshot', 'restore', join(directory.path, older!)]);
+    await until('the restore to end', async () => Object(await readSecret(vault)).value === 'production');
+    await host.takeSnapshots(2);
+    const recover = ['recover', 'app/newer', '--yes', '--keys', await writeKeys(vault, host)];
 
-    const { stderr } = await host.run('--once');
+    const recovered = await host.run(...recover);
 
-    expect(stderr).toContain('the sequence numbers next to the canary disappeared');
-    expect(stderr).not.toMatch(/bootstrapped|cloned/);
+    expect(recovered).toMatchObject({ code: 0, rows: [{ path: 'app/newer', result: 'recovered' }] });
+  });
+
+  itConcurrent('sends no alert after two bootstraps, and recovers a secret without a question', async () => {
+    const { vault: original, directory, host } = await createFixture();
+    let vault = original;
+    for (let round = 0; round < 2; round++) {
+      await holdElections(vault);
+      const file = join(directory.path, await host.takeSnapshot());
+      await removeVault(vault);
+      vault = await bootstrap(original, file, { nodeId: 'vault-0', port: original.settings.port });
+      await host.takeSnapshot();
+    }
+    await vault.request('DELETE', SECRET, undefined, vault.rootToken);
+
+    await host.run('recover', SECRET, '--yes', '--keys', await writeKeys(vault, host));
+
+    expect(await readSecret(vault)).toEqual({ value: 'production' });
+    expect(host.alerts).toEqual([]);
+  });
+
+  itConcurrent('sends no alert if a second configuration shares the canary', async () => {
+    const { vault, host } = await createFixture();
+    const other = await ProgramHost.create(vault, {
+      ...(await SnapshotDirectory.create()).settings(),
+      canary: CANARY,
+    });
+    for (let round = 0; round < 6; round++) await Promise.all([host.takeSnapshot(), other.takeSnapshot()]);
+    expect([...host.alerts, ...other.alerts]).toEqual([]);
+  });
+
+  itConcurrent('reports the secrets that a bootstrap has lost', async () => {
+    const { vault, directory, host } = await createFixture();
+    const older = await host.takeSnapshot();
+    await createEngine(vault);
+    await host.takeSnapshot();
+    await removeVault(vault);
+
+    await bootstrap(vault, join(directory.path, older), { nodeId: 'vault-0', port: vault.settings.port });
+    await host.takeSnapshot();
+
+    expect(host.alerts).toEqual(['mass_deletion']);
   });
 });
 
 describe.concurrent('a staging cluster that is refreshed from production every night', () => {
-  const NIGHTS = 3;
-
-  /** The first refresh is a bootstrap. The later ones use Vault's own restore. */
-  async function refresh(production: VaultNode, file: string, staging?: VaultNode): Promise<VaultNode> {
-    if (!staging) return await bootstrap(production, file, { nodeId: 'staging-0' });
-    await staging.write(SECRET, { value: 'staging' });
-    await staging.cli(['operator', 'raft', 'snapshot', 'restore', '-force', file]);
-    await until('the restore to end', async () => Object(await readSecret(staging)).value === 'production');
-    return staging;
-  }
+  const NIGHTS = 5;
 
   itConcurrent('causes no alert and deletes old snapshots', async () => {
     const production = await startProduction();
@@ -251,14 +283,20 @@ describe.concurrent('a staging cluster that is refreshed from production every n
       ...productionDirectory.settings(),
       canary: CANARY,
     });
-    const host = await ProgramHost.create(production, { ...directory.settings(), retain: 1, canary: CANARY });
+    const host = await ProgramHost.create(production, {
+      ...directory.settings(),
+      retain: 1,
+      canary: CANARY,
+      mass_deletion: { ignore: ['team-*'] },
+    });
     let staging: VaultNode | undefined;
     const names: string[] = [];
     for (let night = 1; night <= NIGHTS; night++) {
       host.clock.offsetMs = -((NIGHTS - night) * (DAY_MS + HOUR_MS) + HOUR_MS * 2);
       productionHost.clock.offsetMs = host.clock.offsetMs;
       const file = join(productionDirectory.path, await productionHost.takeSnapshot());
-      staging = await refresh(production, file, staging);
+      if (staging) await removeVault(staging);
+      staging = await bootstrap(production, file, { nodeId: 'staging-0' });
       await host.configure({ addr: staging.address });
       names.push(await host.takeSnapshot());
       // During the day, staging gets its own secrets engine, which the next refresh removes.
@@ -267,6 +305,6 @@ describe.concurrent('a staging cluster that is refreshed from production every n
     }
 
     expect(host.alerts).toEqual([]);
-    expect(await directory.snapshots()).toEqual(names.slice(1));
+    expect(await directory.snapshots()).toEqual(names.slice(5));
   });
 });

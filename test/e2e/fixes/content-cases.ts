@@ -500,12 +500,18 @@ export const CLONE: FixCases = [
       expect(await stagingHost.run('bootstrap', '--snapshot', original, '--keys', keys)).toMatchObject({
         code: 0,
       });
-      const cloned = await stagingHost.takeSnapshot();
-      await host.takeSnapshot();
+      const cloned: string[] = [];
+      for (let turn = 0; turn < 2; turn++) {
+        cloned.push(await stagingHost.takeSnapshot());
+        await host.takeSnapshot();
+      }
       await fixture.start(host);
       return {
-        message: 'a clone of this cluster',
-        steps: { 'stop the clone': doNothing, 'delete those of the clone': () => directory.delete(cloned) },
+        message: 'a clone might store snapshots here',
+        steps: {
+          'stop the clone': doNothing,
+          'delete those of the clone': () => directory.delete(...cloned),
+        },
       };
     },
   },

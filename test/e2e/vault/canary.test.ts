@@ -138,7 +138,6 @@ describe('a canary', () => {
 
   it.each([
     ['', 'snapshots have no canary'],
-    ['-sequence', 'snapshots have no sequence number'],
     ['-latest', 'other nodes cannot see the latest snapshot'],
   ])('is a problem until "PATH%s" can be written', async (suffix, effect) => {
     const name = `partial${suffix}-canary`;

@@ -1109,27 +1109,6 @@ it('counts the snapshots at a destination for the schedule when it is added to t
   expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00', '14:00']);
 });
 
-it("finds a break on a node's disk even if other leaders have taken many snapshots since", async () => {
-  const clock = new FakeClock();
-  const addNode = async (node: string) => {
-    const disk = new MemoryStorage({ name: 'disk', kind: 'local', now: () => clock.now() });
-    const canary = { mount: 'secret', path: 'canary', required: false };
-    return await createClusterFixture([destinationOf(disk)], { clock, node, canary });
-  };
-  const [first, second] = [await addNode('vault-0'), await addNode('vault-1')];
-  second.vault.secrets = first.vault.secrets;
-
-  await runDaemons([first], 0.5 * HOUR_MS);
-  const beforeBootstrap = new Map(first.vault.secrets);
-  await runDaemons([first], HOUR_MS);
-
-  // Simulate a bootstrap, which rolls back the sequence numbers that the daemon keeps in Vault.
-  first.vault.secrets = second.vault.secrets = beforeBootstrap;
-  await runDaemons([second], 3 * HOUR_MS);
-  await runDaemons([first], MINUTE_MS);
-  expect(first.state.destinations[0]?.catalog?.breaks).toMatchObject([{ sign: 'rolled back' }]);
-});
-
 it('stores a valid manifest for a server with an unusual version', async () => {
   const { aws, leader, standby } = await createCluster(keepLast(2));
   leader.vault.facts = { ...EXAMPLE_FACTS, cluster_id: CLUSTER_ID, server_version: '1.21.0 (acme)' };
@@ -1216,8 +1195,10 @@ describe('a clone', () => {
     const reasons = ['from before a break in the history'];
     expect(plan.keep.slice(-2)).toEqual(original.toReversed().map((name) => ({ name, reasons })));
 
-    await runDaemons([leader], HOUR_MS);
-    addSnapshot(aws, clock.now(), changes);
+    for (let turn = 0; turn < 3; turn++) {
+      await runDaemons([leader], HOUR_MS);
+      addSnapshot(aws, clock.now(), changes);
+    }
     await runDaemons([leader], HOUR_MS);
     leader.vault.leaderships = [STANDBY];
     standby.vault.leaderships = [LEADER];
@@ -1226,7 +1207,7 @@ describe('a clone', () => {
     expect([leader, standby].map(topicsOf)).toEqual([['clone'], ['clone']]);
   });
 
-  it('causes no alert about a mass deletion after it was accepted, although it had more secrets', async () => {
+  it('with more secrets also looks like a mass deletion, until both are accepted', async () => {
     const { aws, leader, clock } = await createCluster();
     leader.vault.archive = archiveWithSecrets(100);
     for (let hour = 0; hour < 2; hour++) {
@@ -1234,11 +1215,12 @@ describe('a clone', () => {
       addSnapshot(aws, clock.now(), { ...CLONE, records: { 'engine-of-the-clone': 100 } });
     }
     await runDaemons([leader], HOUR_MS);
-    expect(topicsOf(leader)).toEqual(['clone']);
+    expect(topicsOf(leader)).toEqual(['clone', 'mass_deletion']);
 
     const { loop, stop } = startLoopWithRetention(leader);
     await clock.advance(MINUTE_MS);
     await loop.accept('aws', { what: 'clone', confirm: 'all' });
+    await loop.accept('aws', { what: 'mass-deletion', confirm: 'all' });
     await clock.advance(3 * HOUR_MS);
     await stop();
     expect(topicsOf(leader)).toEqual([]);
@@ -1246,6 +1228,20 @@ describe('a clone', () => {
     leader.vault.archive = archiveWithSecrets(3);
     await runDaemons([leader], HOUR_MS);
     expect(topicsOf(leader)).toEqual(['mass_deletion']);
+  });
+
+  it('does not hide a mass deletion in the original', async () => {
+    const { aws, leader, clock } = await createCluster(keepLast(1));
+    leader.vault.archive = archiveWithSecrets(100);
+    await runDaemons([leader], 0.5 * HOUR_MS);
+    const [lastGood] = snapshotNamesIn(aws);
+    addSnapshot(aws, clock.now(), { ...CLONE, raft_servers: [], raft_index: 1 });
+    leader.vault.archive = archiveWithSecrets(3);
+
+    await runDaemons([leader], 3 * DAY_MS);
+
+    expect(topicsOf(leader)).toEqual(['mass_deletion']);
+    expect(snapshotNamesIn(aws)).toContain(lastGood);
   });
 
   it('cannot make the leader skip its snapshots by being a little earlier', async () => {
@@ -1267,7 +1263,7 @@ describe('a clone', () => {
     await runDaemons([leader], 47.5 * HOUR_MS);
     expect([snapshotNamesIn(aws).length, topicsOf(leader)]).toEqual([6, []]);
     expect(describeExtraRetention(leader.state, clock.now())).toEqual([
-      'aws: the raft index or the sequence number went back before 2026-03-01 12:00:00Z. Retention keeps the earlier snapshots until 2026-03-03 12:00:00Z',
+      'aws: the raft index went back before 2026-03-01 12:00:00Z. Retention keeps the earlier snapshots until 2026-03-03 12:00:00Z',
     ]);
     await runDaemons([leader], 8 * HOUR_MS);
     expect([snapshotNamesIn(aws).length, topicsOf(leader)]).toEqual([3, []]);

@@ -140,7 +140,7 @@ it.each(CHANGES)('forgets nothing and keeps working after a change of $what', as
   const web = await WebReceiver.start();
   const mount = ok({ data: { type: 'kv', path: 'secret/', options: { version: '2' } } });
   const secret = ok({ data: { data: {}, metadata: { created_time: '2026-01-01T00:00:00Z', version: 1 } } });
-  const canaryAnswers = ['', '-alive', '-latest', '-sequence'].flatMap((suffix) => [
+  const canaryAnswers = ['', '-alive', '-latest'].flatMap((suffix) => [
     [`sys/internal/ui/mounts/secret/check_timestamp${suffix}`, mount],
     [`secret/data/check_timestamp${suffix}`, secret],
   ]);

@@ -67,10 +67,7 @@ describe('checkVault', () => {
     { content: 'a secret', reply: kvV2Secret({ password: 'hunter2' }), result: 'FAIL' },
   ])('returns $result if the path of the canary contains $content', async ({ reply, result }) => {
     const path = 'secret/data/team/check';
-    const granted = ['', '-latest', '-alive', '-sequence'].map((suffix) => [
-      path + suffix,
-      WRITE_CAPABILITIES,
-    ]);
+    const granted = ['', '-latest', '-alive'].map((suffix) => [path + suffix, WRITE_CAPABILITIES]);
     const results = await runChecks(
       {
         [MOUNT]: mountReply('2'),

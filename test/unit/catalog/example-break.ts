@@ -2,7 +2,7 @@ import type { HistoryBreak } from '../../../src/catalog/breaks.ts';
 
 /** Returns a break at the snapshot with this name, as after a bootstrap. */
 export function exampleBreak(name: string, changes: Partial<HistoryBreak> = {}): HistoryBreak {
-  const position = { name, raft_index: 1, raft_nodes: [], raft_addresses: [], sequence: null };
+  const position = { name, raft_index: 1, raft_nodes: [], raft_addresses: [] };
   const previous = { ...position, name: 'previous.snap', raft_index: 2 };
-  return { ...position, node: 'vault-0', previous, sign: 'rolled back', shows_clone: false, ...changes };
+  return { ...position, node: 'vault-0', previous, ...changes };
 }

@@ -424,8 +424,8 @@ describe('retention', () => {
     {
       what: 'a clone takes turns with the cluster',
       extra: snapshotAt('2026-01-02'),
-      changes: { breaks: [exampleBreak('2026-01-02', { shows_clone: true })] },
-      why: /^two clusters take turns/,
+      changes: { breaks: Array.from({ length: 4 }, () => exampleBreak('2026-01-02')) },
+      why: /^the history has 4 breaks/,
     },
     ...[
       { skewMs: 365 * DAY_MS, why: /is 365 days ahead of Vault's clock$/ },

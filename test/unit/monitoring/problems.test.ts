@@ -86,13 +86,10 @@ function oldSnapshot(state: StoredSnapshot['state'], changes: Partial<StoredSnap
 const lossesOf = (ageMs: number, ...mounts: readonly string[]) =>
   mounts.map((mount) => ({ name: exampleSnapshot(ageMs).name, mount, before: 900, after: 30, unit: null }));
 
-/**
- * Two breaks in the history of the snapshots. The second one shows that a clone stores snapshots here, too.
- */
-const BREAKS = [
-  exampleBreak(exampleSnapshot(2 * HOUR_MS).name, { node: 'clone' }),
-  exampleBreak(exampleSnapshot(HOUR_MS).name, { node: 'vault-1', shows_clone: true }),
-];
+/** A clone and its original have taken turns twice. */
+const BREAKS = ['clone', 'vault-1', 'clone', 'vault-1'].map((node, turn) =>
+  exampleBreak(exampleSnapshot((2 - turn / 4) * HOUR_MS).name, { node }),
+);
 
 describe('the list of problems', () => {
   it.each<[name: string, Partial<ClusterState>, readonly string[]]>([
@@ -316,7 +313,7 @@ describe('the list of problems', () => {
       [
         'failing missing at s3: 2 snapshots are missing, latest from 2026-03-30 04:00:00Z',
         'failing damaged at s3: 2 damaged snapshots: old.snap: is odd',
-        'attention clone at s3: a clone of this cluster stores snapshots here too, so retention is paused (noticed at snapshots from clone, vault-1)',
+        'attention clone at s3: retention is paused, because a clone might store snapshots here: 4 snapshots from clone, vault-1 do not continue the previous one (the raft index went back)',
         'attention suspicious at s3: 1 suspicious snapshot: old.snap: is odd',
         'attention unsigned at s3: 1 unsigned snapshot: old.snap: is odd',
       ],

@@ -2,10 +2,10 @@ import type { SnapshotError } from '../../../errors.ts';
 import type { Recovery } from '../../recovery.ts';
 import { describeOtherCluster } from '../../restore/target.ts';
 import { confirmNotReplayed } from '../../select/choose.ts';
+import { confirmNotFromClone } from '../../select/clone-check.ts';
 import type { TimelineGap } from '../../select/decide.ts';
 import type { Snapshot } from '../../select/read-snapshot.ts';
 import type { TimelineWalk } from '../../select/timeline-walk.ts';
-import { findSignOfClone } from '../../select/warning-signs.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { authenticateSnapshot } from '../read-secrets.ts';
 import { confirmThreshold, type ThresholdRules } from '../threshold.ts';
@@ -77,8 +77,7 @@ export class SourceCheck {
   ): Promise<SnapshotError | undefined> {
     if (!this.#authentic.has(snapshot.summary.sha256)) {
       const checked = await confirmNotReplayed(recovery, this.walk, snapshot);
-      const cloneSign = findSignOfClone(snapshot, this.walk.timeline.listed);
-      if (cloneSign) recovery.print(cloneSign.message);
+      await confirmNotFromClone(recovery, this.walk, checked);
       await this.confirmAuthentic(recovery, live, await authenticateSnapshot(recovery, checked));
     }
     if (snapshot.manifest?.reason === 'before a restore')

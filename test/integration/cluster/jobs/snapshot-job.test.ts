@@ -122,7 +122,6 @@ describe('a run', () => {
       taken_at: '2026-03-01T12:00:00.000Z',
       gaps: [],
       keep: null,
-      sequence: null,
       node: 'vault-0',
       cluster_id: CLUSTER_ID,
       cluster_name: 'prod',
@@ -550,14 +549,12 @@ describe('the canary', () => {
     const { calls } = fixture.vault;
     expect(calls.slice(calls.indexOf('writeCanary'))[1]).toBe('openSnapshot');
     const fields = { value: '1772366400', round_id: '20260301T120000000Z' };
-    // The last of the three writes shows other nodes that the snapshot is stored.
+    // The second write shows other nodes that the snapshot is stored.
     const latest = { name: snapshot?.name, node: 'vault-0', taken_at: '2026-03-01T12:00:00.000Z' };
     expect(fixture.vault.canaries).toEqual([
       { place: canary, fields },
-      { place: { mount: 'secret', path: 'check_timestamp-sequence' }, fields: snapshot?.sequence?.numbers },
       { place: { mount: 'secret', path: 'check_timestamp-latest' }, fields: latest },
     ]);
-    expect(Object.values(snapshot?.sequence?.numbers ?? {})).toEqual([1]);
     const written_at = '2026-03-01T12:00:00.000Z';
     const otherFields = { namespace: null, kv_version: 2, written_at };
     expect(snapshot?.canary).toEqual({ ...canary, ...fields, ...otherFields });

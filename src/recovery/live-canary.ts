@@ -1,14 +1,14 @@
 // Reads the canary of the running cluster, which shows which snapshot was restored. A second secret next to
 // it names the latest snapshot.
 
-import { bestEffort } from '../../base/async/timeout.ts';
-import { NO_LOG } from '../../base/log.ts';
-import { systemClock } from '../../base/time/clock.ts';
-import { hasCode, SnapshotError } from '../../errors.ts';
-import { Session } from '../../vault/auth/session.ts';
-import { canarySibling, parseAnnouncement, readCanary } from '../../vault/canary.ts';
-import type { VaultRequest } from '../../vault/http/server.ts';
-import type { Recovery } from '../recovery.ts';
+import { bestEffort } from '../base/async/timeout.ts';
+import { NO_LOG } from '../base/log.ts';
+import { systemClock } from '../base/time/clock.ts';
+import { hasCode, SnapshotError } from '../errors.ts';
+import { Session } from '../vault/auth/session.ts';
+import { canarySibling, parseAnnouncement, readCanary } from '../vault/canary.ts';
+import type { VaultRequest } from '../vault/http/server.ts';
+import type { Recovery } from './recovery.ts';
 
 /**
  * Runs `read` with the operator's token. If Vault denies that token, runs `read` again with the daemon's

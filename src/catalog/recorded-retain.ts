@@ -25,8 +25,13 @@ export const LowerRetainSchema = v.object({
   retain: RetainSchema,
   /** The host that used the rule first. */
   node: HostName,
-  /** When the rule replaces the recorded one, unless a node has used another rule by then. */
-  applies_at: Timestamp,
+  /**
+   * When the rule replaces the recorded one, unless a node has used another rule by then. It is null from
+   * when a standby contradicts the rule until the rule is used again.
+   */
+  applies_at: v.nullable(Timestamp),
+  /** The standby that has last contradicted the rule, because its own rule keeps more. */
+  contradicted_by: v.optional(HostName),
 });
 export type LowerRetain = Parsed<typeof LowerRetainSchema>;
 
@@ -51,10 +56,10 @@ export function recordRetain(
   // The node's rule can also keep snapshots that the recorded one does not, so both apply.
   const combined = combinePolicies(recorded.retain, own);
   const waiting = recorded.lower_retain;
-  if (!waiting || !isDeepStrictEqual(waiting.retain, own)) {
-    const applies_at = new Date(now.getTime() + WAITING_PERIOD_MS).toISOString();
+  const applies_at = new Date(now.getTime() + WAITING_PERIOD_MS).toISOString();
+  if (!waiting || !isDeepStrictEqual(waiting.retain, own))
     return { retain: combined, lower_retain: { retain: own, node, applies_at } };
-  }
+  if (waiting.applies_at === null) return { retain: combined, lower_retain: { ...waiting, applies_at } };
   if (now.getTime() < Date.parse(waiting.applies_at)) return { retain: combined, lower_retain: waiting };
   return { retain: own, lower_retain: null };
 }

@@ -4,7 +4,7 @@ import type { Host } from '../base/host.ts';
 import type { ProcessLog } from '../base/log.ts';
 import { pause } from '../base/time/clock.ts';
 import { cleanupJob } from '../cluster/jobs/cleanup-job.ts';
-import type { Job } from '../cluster/jobs/job.ts';
+import { JOB_NAMES, type Job } from '../cluster/jobs/job.ts';
 import { retainCheckJob } from '../cluster/jobs/retain-check-job.ts';
 import { retentionJob } from '../cluster/jobs/retention-job.ts';
 import { type RunResult, snapshotJob } from '../cluster/jobs/snapshot-job.ts';
@@ -76,7 +76,7 @@ export class ClusterRunner {
     }
     // Retry failed jobs even if the configuration is unchanged, because the operator might have repaired the
     // cause elsewhere. An error of the snapshot can be ignored here, because its run logs it.
-    this.loop.retryNow(['changes', 'cleanup', 'retention', 'verification']);
+    this.loop.retryNow(JOB_NAMES.filter((name) => name !== 'snapshot'));
     if (this.loop.state.jobs.snapshot?.failures) this.takeSnapshot().catch(() => undefined);
   }
 

@@ -20,6 +20,8 @@ export class SecretStoreMonitor {
   readonly #clock: Clock;
   /** Why a secret of a cluster cannot be read from its store, by the key of the cluster. */
   readonly #failures = new Map<string, Failure>();
+  /** The keys of the clusters whose secrets were read at least once, successfully or not. */
+  readonly #checked = new Set<string>();
 
   constructor(log: Log, clock: Clock) {
     this.#log = log;
@@ -37,12 +39,17 @@ export class SecretStoreMonitor {
       void this.#refresh(cluster, this.#failures.has(cluster.key) ? RETRY_INTERVAL_MS : REFRESH_INTERVAL_MS);
   }
 
+  isWaiting(clusterKey: string): boolean {
+    return !this.#checked.has(clusterKey);
+  }
+
   failureOf(clusterKey: string): Failure | undefined {
     return this.#failures.get(clusterKey);
   }
 
   async #refresh({ key, name, cachedSecrets }: ClusterConfiguration, maxAgeMs: number): Promise<void> {
     await Promise.all(cachedSecrets.map((secret) => secret.refresh(maxAgeMs)));
+    this.#checked.add(key);
     const failures = cachedSecrets.flatMap((secret) => secret.failure ?? []);
     const worst = failures.find(({ isUsingCachedValue }) => !isUsingCachedValue) ?? failures[0];
     if (!worst) {

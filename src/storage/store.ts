@@ -25,6 +25,8 @@ const MAX_RESTARTS = 2;
 
 export interface NewObject extends Omit<PutOptions, 'checksum' | 'sent'> {
   readonly key: ObjectKey;
+  /** Whether this process has just made up the name, so that an object with this key must be its own upload. */
+  readonly hasNewName?: boolean;
   /**
    * Returns a new stream of the object's bytes. Each attempt to upload calls this again. If the bytes are
    * from a snapshot that fails its verification, the stream throws instead of ending.
@@ -169,8 +171,14 @@ class StoreOperation {
   async #claimExisting(): Promise<StoreResult> {
     if (this.#state.name === 'not started') throw this.#locate(existsError());
     const expected = await this.#digest(this.#read(this.#signal));
-    const comparison = await this.#compare(expected);
-    if (comparison.isMatch) return comparison.stored;
+    try {
+      const comparison = await this.#compare(expected);
+      if (comparison.isMatch) return comparison.stored;
+    } catch (error) {
+      // With write-only credentials, the taken name is the only sign that an upload without a response has arrived.
+      if (!hasCode(error, 'storage_denied') || !this.#options.hasNewName) throw error;
+      return { key: this.#key, size: expected.size, modifiedAt: new Date(), readError: error };
+    }
     throw this.#locate(existsError());
   }
 

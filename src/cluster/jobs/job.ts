@@ -33,12 +33,23 @@ import {
   toTime,
 } from '../state/cluster-state.ts';
 
+/** Each job needs a row in `monitoring/problems/job-problems.ts`, which turns its failures into problems. */
+export const JOB_NAMES = [
+  'snapshot',
+  'retention',
+  'verification',
+  'changes',
+  'retain_check',
+  'cleanup',
+] as const;
+export type JobName = (typeof JOB_NAMES)[number];
+
 /**
  * Recurring work. Runs of the same job can overlap, but never at the same destination. Runs of different jobs
  * can use a destination at the same time.
  */
 export interface Job<Result = unknown> {
-  readonly name: string;
+  readonly name: JobName;
   readonly trigger: Trigger;
   readonly runsOn: 'leader' | 'every node';
   /**

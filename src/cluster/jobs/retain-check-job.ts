@@ -1,6 +1,7 @@
+import type { Catalog } from '../../catalog/catalog.ts';
 import { retryOnConflict, storeCatalog } from '../../catalog/catalog-file.ts';
 import { takeInventory } from '../../catalog/inventory.ts';
-import { recordRetain } from '../../catalog/recorded-retain.ts';
+import { type LowerRetain, recordRetain } from '../../catalog/recorded-retain.ts';
 import { describePolicy, keepsLess } from '../../configuration/keys/retention.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import type { DestinationState } from '../state/cluster-state.ts';
@@ -15,16 +16,20 @@ export function retainCheckJob(cluster: Cluster): Job {
   return {
     name: 'retain_check',
     trigger: {
-      dueAt({ name, catalog }, { last_success }, { role }) {
-        const { retain } = cluster.destinations.find(({ storage }) => storage.name === name)!;
-        const { lower_retain, stored_at } = catalog ?? {};
-        if (role !== 'standby' || !lower_retain || !keepsLess(lower_retain.retain, retain)) return undefined;
-        return stored_at && stored_at > (last_success?.[name] ?? '') ? stored_at : undefined;
+      dueAt({ name, catalog }, { last_success, failure, errors }, { role }) {
+        // A failed run is retried even if there is nothing left to do, because only a run ends its problem.
+        const lastFailure = failure ?? errors[name];
+        if (lastFailure) return lastFailure.since;
+        const destination = cluster.destinations.find(({ storage }) => storage.name === name)!;
+        if (role !== 'standby' || !findLowerRule(catalog, destination)) return undefined;
+        const storedAt = catalog?.stored_at;
+        return storedAt && storedAt > (last_success?.[name] ?? '') ? storedAt : undefined;
       },
     },
     runsOn: 'every node',
     async run(task) {
       await forEachDestination(cluster, task, async (destination, known) => {
+        if (task.state.role === 'leader' || !findLowerRule(known.catalog, destination)) return;
         const fields = {
           event: 'retain_differs',
           destination: known.name,
@@ -35,6 +40,12 @@ export function retainCheckJob(cluster: Cluster): Job {
       });
     },
   };
+}
+
+/** Returns the rule that is waiting to apply, if it keeps less than the rule of this node. */
+function findLowerRule(catalog: Catalog | undefined, { retain }: Destination): LowerRetain | undefined {
+  const waiting = catalog?.lower_retain;
+  return waiting?.applies_at && keepsLess(waiting.retain, retain) ? waiting : undefined;
 }
 
 /** This changes nothing else in the catalog and deletes nothing, because only a new snapshot may replace an old one. */
@@ -52,7 +63,12 @@ async function recordOwnRule(
     const { catalog } = inventory.memory;
     // An unreadable catalog has its own alert, and must not be replaced.
     if (inventory.readError || !catalog) return;
+    const lower = findLowerRule(catalog, destination);
+    if (!lower) return;
     const changed = { ...catalog, ...recordRetain(catalog, context) };
+    // At a shared destination, the lower rule stays on record, so that its node can say why it does not apply.
+    if (!known.is_per_node)
+      changed.lower_retain = { ...lower, applies_at: null, contradicted_by: cluster.node };
     const stored = await storeCatalog(destination, changed, inventory, { now, isLastAttempt }, signal);
     record(known.name, (current) => withCatalog(current, stored, destination));
   });

@@ -24,7 +24,7 @@ import { deleteSnapshots, type PlannedPrune, type RetentionResult } from './dele
 import { forEachDestination, type Job, type Task } from './job.ts';
 
 /** Applies retention at each destination that has received a new snapshot. */
-export function retentionJob(cluster: Cluster): Job {
+export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
   const { clock } = cluster;
   return {
     name: 'retention',
@@ -65,7 +65,9 @@ export function retentionJob(cluster: Cluster): Job {
           // too.
           if (pauseReason.code === 'refused') throw pauseReason;
         }
-        const remainingMs = Date.parse(due_at) - clock.now().getTime();
+        // With `--once`, an external timer starts the next run, so `due_at` says nothing about when that is.
+        const now = clock.now();
+        const remainingMs = isOnce ? intervalMs(destination.rule, now) : Date.parse(due_at) - now.getTime();
         if (removed.length > 0 || needs_reclaim) await reclaim(destination.storage, remainingMs, log, task);
         if (error) throw error;
       });
@@ -164,7 +166,12 @@ function logExtraRetention(
   { inventory, notCompared }: PlannedPrune,
 ): void {
   const { catalog: previous } = inventory.memory;
-  if (lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at) {
+  const hasWaitStarted = lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at;
+  if (hasWaitStarted && lower_retain.contradicted_by) {
+    const { retain, contradicted_by } = lower_retain;
+    const fields = { event: 'retain_differs', retain: describePolicy(retain), contradicted_by };
+    log.warn(fields, '"retain" does not apply while another node keeps more; set the same on all nodes');
+  } else if (hasWaitStarted) {
     const { retain, applies_at } = lower_retain;
     const advice = 'to apply it now, run "vault-snapshotd prune"';
     const fields = { event: 'retain_lowered', retain: describePolicy(retain), applies_at, advice };

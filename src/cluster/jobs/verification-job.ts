@@ -103,7 +103,7 @@ export function changeVerificationJob(cluster: Cluster, reads: Semaphore): Job {
     trigger: {
       dueAt(state, job) {
         const destination = cluster.destinations.find(({ storage }) => storage.name === state.name)!;
-        const isDue = selectNew(destination, state).length > 0 || isFailureObsolete(state, job);
+        const isDue = selectNew(destination, state).length > 0 || needsRetry(state, job);
         return isDue ? state.listed_at : undefined;
       },
     },
@@ -133,12 +133,13 @@ export function changeVerificationJob(cluster: Cluster, reads: Semaphore): Job {
 }
 
 /**
- * Whether the snapshot that the last run failed to verify has been deleted since. Another run then clears
- * that failure.
+ * Whether the last run has failed, and another one might clear that failure, even if the snapshot has been
+ * deleted since. Damage stays on record as long as a damaged snapshot exists.
  */
-function isFailureObsolete({ name, snapshots, listed_at = '' }: DestinationState, job: JobState): boolean {
-  if (!job.errors[name] || !job.ended_at || listed_at <= job.ended_at) return false;
-  return !snapshots.some(differsFromManifest);
+function needsRetry({ name, snapshots, listed_at = '' }: DestinationState, job: JobState): boolean {
+  const failure = job.errors[name] ?? job.failure;
+  if (!failure || !job.ended_at || listed_at <= job.ended_at) return false;
+  return !isDamage(failure) || !snapshots.some(differsFromManifest);
 }
 
 /**

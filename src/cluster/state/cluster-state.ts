@@ -239,6 +239,8 @@ export const ClusterStateSchema = v.object({
       exit: v.optional(FailureSchema),
     }),
   ),
+  /** Whether the daemon's first requests to its secret stores are still in progress. This is never saved. */
+  awaits_secret_stores: v.optional(v.literal(true)),
   /** Why this standby cannot use the signing key or the public keys of the setting `encrypt`. */
   key_failure: v.optional(FailureSchema),
   /** When the credentials for Vault will stop working, as far as that is known. */

@@ -24,6 +24,7 @@ import {
   type Failure,
   type JobState,
   latestDrill,
+  notBefore,
   type Time,
   toFailure,
   toTime,
@@ -222,19 +223,22 @@ export function withResult(
 export function withRunEnded(job: JobState, run: JobRun, now: Date, error?: SnapshotError): JobState {
   const { destinations, started_at } = run;
   if (destinations.length === 0) return job;
-  const { failure, ...rest } = job;
+  const { failure: previous, ...rest } = job;
+  // A newer run might still be in progress, or might have failed. The end of an older run changes neither.
+  const isLatest = job.started_at === started_at;
+  const remaining = isLatest ? undefined : previous;
+  const failure = error ? toFailure(error, now, previous) : remaining;
   const hasFailed = error !== undefined || destinations.some(({ name }) => job.errors[name]);
-  const hasSucceeded = !hasFailed && Object.keys(job.errors).length === 0;
+  const hasSucceeded = !failure && Object.keys(job.errors).length === 0;
+  const endsFailures = isLatest ? !hasFailed : hasSucceeded;
   return {
     ...rest,
-    // Only the latest run sets `ended_at`. If a newer run has started since this run, it might still be in
-    // progress.
-    ...(job.started_at === started_at && { ended_at: now.toISOString() }),
+    ...(isLatest && { ended_at: now.toISOString() }),
     total: job.total + 1,
-    failures: hasFailed ? job.failures + 1 : 0,
+    failures: endsFailures ? 0 : job.failures + Number(hasFailed),
     total_failures: job.total_failures + Number(hasFailed),
-    ...(error && { failure: toFailure(error, now, failure) }),
-    ...(hasSucceeded && { succeeded_at: started_at }),
+    ...(failure && { failure }),
+    ...(hasSucceeded && { succeeded_at: isLatest ? started_at : notBefore(started_at, job.succeeded_at) }),
   };
 }
 

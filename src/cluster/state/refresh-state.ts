@@ -133,7 +133,7 @@ async function askVault(
 ): Promise<Pick<ClusterState, 'role' | 'reason' | 'vault'> & { leads_since: Time | undefined }> {
   const { vault, address, clock, log } = cluster;
   const { id, name, version, skew_ms, failure, token_failure } = previous.vault;
-  const remembered = { address, id, name, version, skew_ms };
+  const remembered = { address, id, name, version, skew_ms, token_failure };
   const { leads_since } = previous;
   if (vault === undefined)
     return { role: 'watcher', reason: 'this host only monitors', leads_since: undefined, vault: remembered };
@@ -142,6 +142,8 @@ async function askVault(
     unlessAborted(vault.status(requestSignal), requestSignal);
   try {
     const { leadership, facts } = await withTimeout(signal, cluster.waitTimeoutMs, timeoutError, readStatus);
+    // After a restart or a reload, the new session has no error yet, which does not mean that its login works.
+    const earlierFailure = vault.hasWorkingToken ? undefined : token_failure;
     const vaultState: VaultState = {
       address,
       id: facts.cluster_id,
@@ -149,7 +151,9 @@ async function askVault(
       version: facts.server_version,
       skew_ms: vault.clockSkewMs ?? 0,
       token_expires_at: vault.tokenExpiresAt?.toISOString(),
-      token_failure: vault.tokenError && toFailure(vault.tokenError, clock.now(), token_failure),
+      token_failure: vault.tokenError
+        ? toFailure(vault.tokenError, clock.now(), token_failure)
+        : earlierFailure,
     };
     if (leadership.role === 'standby') return { ...leadership, leads_since: undefined, vault: vaultState };
     const { isAssumed: is_assumed, appliedIndex: index, ...roleAndReason } = leadership;

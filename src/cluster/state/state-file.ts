@@ -114,7 +114,7 @@ function fillCaches({ destinations }: Cluster, state: ClusterState): void {
 function toSavedState(fullState: ClusterState) {
   const { at, key, node, role, reason, leads_without_gap_since, disks, vault, destinations, ...state } =
     fullState;
-  const { skew_ms, index, token_expires_at, token_failure, is_assumed, ...savedVault } = vault;
+  const { skew_ms, index, token_expires_at, is_assumed, ...savedVault } = vault;
   return {
     ...state,
     vault: savedVault,

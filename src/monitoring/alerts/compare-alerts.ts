@@ -8,7 +8,7 @@
 import * as v from 'valibot';
 import { DateString, type Parsed } from '../../base/schema.ts';
 import { DAY_MS } from '../../base/units.ts';
-import type { ClusterState } from '../../cluster/state/cluster-state.ts';
+import type { ClusterState, DestinationState, JobState } from '../../cluster/state/cluster-state.ts';
 import { visibleDestinations } from '../problems/reporter.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 import { type ClusterAlerts, localKeyOf } from './cluster-alerts.ts';
@@ -29,6 +29,8 @@ export const OpenAlertSchema = v.object({
   reported_failing: v.boolean(),
   /** When the problem that was last sent began. It can be later than `alert.since`, which never changes. */
   reported_since: DateString,
+  /** Whether the last delivery has failed, so that the alert might or might not be open at the target. */
+  is_uncertain: v.optional(v.literal(true)),
 });
 export type OpenAlert = Parsed<typeof OpenAlertSchema>;
 
@@ -96,6 +98,19 @@ export function compareAlerts(
   return { firing, resolved, stillOpen: [...stillOpen.values()] };
 }
 
+/**
+ * Returns the alerts that might be open at a target that has received an unknown part of these changes. The
+ * next message sends each of the changed alerts again, as firing or as resolved.
+ */
+export function afterPartialDelivery(
+  { firing, resolved, stillOpen }: AlertChanges,
+  wasOpen: readonly OpenAlert[],
+): readonly OpenAlert[] {
+  const changedKeys = new Set([...firing, ...resolved].map(localKeyOf));
+  const alerts = new Map([...wasOpen, ...stillOpen].map((open) => [localKeyOf(open.alert), open]));
+  return [...alerts].map(([key, open]) => (changedKeys.has(key) ? { ...open, is_uncertain: true } : open));
+}
+
 function outcomeOf(
   alert: Alert,
   clusters: readonly ClusterAlerts[],
@@ -126,9 +141,8 @@ function outcomeOf(
  * would have noticed the problem.
  */
 function outcomeOfVanishedProblem({ topic, destination }: Alert, state: ClusterState): AlertOutcome {
-  const { resolvedBy } = rulesOfTopic(topic);
+  const { resolvedBy, jobs = [] } = rulesOfTopic(topic);
   if (resolvedBy === 'reload') return 'resolved';
-  if (resolvedBy === 'cleanup job') return resolvedIf(hasCleanedUp(state, destination));
 
   const candidates = resolvedBy === 'new snapshot' ? visibleDestinations(state) : state.destinations;
   const affected = candidates.filter(({ name }) => destination === undefined || name === destination);
@@ -137,13 +151,30 @@ function outcomeOfVanishedProblem({ topic, destination }: Alert, state: ClusterS
   // only the leader can see. The alert is then left to the new leader.
   const needsLeader = resolvedBy === 'leader job' || affected.length === 0;
   if (needsLeader && state.role === 'standby') return 'handed over';
+  // Damage that could not be marked at the destination is only known to the leader that has found it.
+  const isSharedDamage =
+    topic === 'damaged' && affected.some((shared) => !shared.is_per_node && wasRead(shared));
+  if (isSharedDamage && state.role === 'standby') return 'handed over';
+  if (jobs.some((name) => hasFailure(state.jobs[name], destination))) return 'still open';
 
   switch (resolvedBy) {
     case 'Vault check':
     case 'leader job':
       return resolvedIf(state.role !== 'unknown');
     case 'listing':
-      return resolvedIf(affected.some(({ failure }) => !failure));
+      return resolvedIf(affected.some(wasListed));
+    case 'manifests':
+      return resolvedIf(affected.some(wasRead));
+    case 'access check':
+      return resolvedIf(destination === undefined ? hasUsedKeys(state) : affected.some(wasListed));
+    case 'measurement':
+      return resolvedIf((state.disks ?? []).some((disk) => disk.destination === destination));
+    case 'secret read':
+      return resolvedIf(!state.awaits_secret_stores);
+    case 'login':
+      return resolvedIf(state.role !== 'unknown' && !state.vault.token_failure);
+    case 'job':
+      return resolvedIf(jobs.every((name) => name in state.jobs));
     case 'new snapshot':
       // A new snapshot moves `due_at` into the future. So a future `due_at` shows that a snapshot has
       // arrived.
@@ -155,12 +186,23 @@ function resolvedIf(isProven: boolean): AlertOutcome {
   return isProven ? 'resolved' : 'still open';
 }
 
-/**
- * Whether the last run of the cleanup job has succeeded at this destination. It is not enough that the
- * problem is no longer found, because a failed cleanup is not reported while uploads or listings fail, too.
- */
-function hasCleanedUp({ jobs: { cleanup } }: ClusterState, destination = ''): boolean {
-  return cleanup !== undefined && !cleanup.failure && !cleanup.errors[destination];
+function hasFailure(job: JobState | undefined, destination = ''): boolean {
+  return (job?.failure ?? job?.errors[destination]) !== undefined;
+}
+
+/** A per-node destination needs no `listed_at`, because it never gets one if it is write-only. */
+function wasListed({ failure, listed_at, is_per_node }: DestinationState): boolean {
+  return !failure && (listed_at !== undefined || is_per_node);
+}
+
+function wasRead(destination: DestinationState): boolean {
+  return wasListed(destination) && destination.read_failure?.code !== 'storage_denied';
+}
+
+/** A standby checks its keys at each refresh, but a leader only uses them for a snapshot. */
+function hasUsedKeys({ role, jobs, leads_since = '' }: ClusterState): boolean {
+  if (role !== 'leader') return role === 'standby';
+  return Object.values(jobs.snapshot?.last_success ?? {}).some((startedAt) => startedAt >= leads_since);
 }
 
 /**
@@ -174,7 +216,7 @@ function chooseNoticeKind(
   now: Date,
 ): Exclude<Notice['kind'], 'resolved'> | 'unchanged' {
   const { code, level } = current;
-  if (!previous) return 'new';
+  if (!previous || previous.is_uncertain) return 'new';
   // The difference is negative if the clock was set back.
   if (Math.abs(now.getTime() - Date.parse(previous.reminded_at)) >= DAY_MS) return 'reminder';
   if (level === 'failing' && !previous.reported_failing) return 'update';

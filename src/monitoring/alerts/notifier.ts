@@ -26,7 +26,7 @@ import { sentenceOf } from '../problems/problem.ts';
 import { reportsForCluster } from '../problems/reporter.ts';
 import { AlertFile, type AlertFileDeps, type OpenAlerts } from './alert-file.ts';
 import { type ClusterAlerts, findAlerts, localKeyOf } from './cluster-alerts.ts';
-import { compareAlerts, type OpenAlert } from './compare-alerts.ts';
+import { afterPartialDelivery, compareAlerts, type OpenAlert } from './compare-alerts.ts';
 import type { Alert, AlertMessage } from './message.ts';
 import { UrgentAlerts } from './urgent-alerts.ts';
 
@@ -54,7 +54,10 @@ interface Receiver<Message> {
   send(message: Message): Promise<unknown>;
 }
 
-export type AlertTarget = Receiver<AlertMessage>;
+export interface AlertTarget extends Receiver<AlertMessage> {
+  /** Whether each alert opens an incident there. Such a target ignores the resolution of an unknown alert. */
+  readonly hasIncidents?: boolean | undefined;
+}
 
 export interface Ping {
   /** When the run ended. */
@@ -188,10 +191,12 @@ export class Notifier {
 
     // Sends what has changed to one target, and returns the alerts that are open there afterwards.
     const sendAlerts = async (target: AlertTarget, itsClusters: ClusterAlerts[], wasOpen: OpenAlert[]) => {
-      const { firing, resolved, stillOpen } = compareAlerts(itsClusters, wasOpen, now, areAllClustersKnown);
+      const changes = compareAlerts(itsClusters, wasOpen, now, areAllClustersKnown);
+      const { firing, resolved, stillOpen } = changes;
       const message = { at: now.toISOString(), node: this.#deps.owner.host, firing, resolved };
       const hasChanges = firing.length + resolved.length > 0;
-      return !hasChanges || (await this.#deliver(target, message, now)) ? stillOpen : wasOpen;
+      if (!hasChanges || (await this.#deliver(target, message, now))) return stillOpen;
+      return target.hasIncidents ? afterPartialDelivery(changes, wasOpen) : wasOpen;
     };
     const sendToTargetsWithId = async (id: string, targetsWithId: readonly AlertTarget[]) => {
       const clustersOf = Map.groupBy(confirmed, ({ state }) => selectTarget(targetsWithId, state.key));

@@ -23,7 +23,7 @@ export interface NotificationSettings {
 const REQUEST_TIMEOUT_MS = 10_000;
 
 /** A webhook or a mail server, as one cluster has configured it. */
-interface ClusterTarget extends Pick<AlertTarget, 'id' | 'name' | 'send'> {
+interface ClusterTarget extends Pick<AlertTarget, 'id' | 'name' | 'send' | 'hasIncidents'> {
   /**
    * A hash of a webhook's format and headers. It is not part of the ID, because the open alerts are saved by
    * ID, and must survive the rotation of a token in a header.
@@ -52,9 +52,9 @@ export async function createReceivers(
     // are therefore unknown.
     let getsEveryAlert = usesOfId.length === clusterSettings.length;
     for (const usesOfTarget of Map.groupBy(usesOfId, ({ variant }) => variant).values()) {
-      const { id, name, send } = usesOfTarget[0]!;
+      const { id, name, send, hasIncidents } = usesOfTarget[0]!;
       const clusters = getsEveryAlert ? undefined : new Set(usesOfTarget.map(({ cluster }) => cluster));
-      targets.push({ id, name, send, clusters });
+      targets.push({ id, name, send, hasIncidents, clusters });
       getsEveryAlert = false;
     }
   }
@@ -86,6 +86,7 @@ async function webhooksOf(settings: NotificationSettings): Promise<readonly Clus
       accountId,
       name,
       variant,
+      hasIncidents: format === 'pagerduty',
       send: (message) => sendToWebhook(webhook, settings, message),
     });
   }

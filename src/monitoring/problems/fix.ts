@@ -12,7 +12,7 @@ import { type Cause, toCause } from './problem.ts';
  * The commands that a fix can recommend for a retry. After an operator runs such a command, the daemon on the
  * same host checks the problem again.
  */
-type RetryCommand = 'check' | 'check --send-alert' | 'prune' | 'snapshot' | 'verify';
+export type RetryCommand = 'check' | 'check --send-alert' | 'prune' | 'snapshot' | 'verify';
 
 /**
  * Adds two steps to the advice of a failure: how to apply a changed configuration, and the command that makes

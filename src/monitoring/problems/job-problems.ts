@@ -1,11 +1,15 @@
 // Finds problems in the results of jobs other than taking snapshots, and in the process around them.
 
 import { lastSnapshot } from '../../cluster/due.ts';
+import type { JobName } from '../../cluster/jobs/job.ts';
 import {
   type CanaryStep,
   type ClusterState,
+  type DestinationState,
   type Failure,
+  type JobState,
   latestDrill,
+  NEVER_RUN,
   toFailure,
 } from '../../cluster/state/cluster-state.ts';
 import { advise, cli, meaningOf } from '../../errors.ts';
@@ -15,13 +19,34 @@ import {
   isSnapshotAtFault,
   needsUnsealKeys,
 } from '../../storage/snapshots/markers.ts';
-import { addReload, withRetrySteps } from './fix.ts';
+import { addReload, type RetryCommand, withRetrySteps } from './fix.ts';
 import { type Cause, draftProblem, type ProblemDraft, toCause } from './problem.ts';
+import type { Topic } from './topics.ts';
 
-const REPORTED_JOBS = [
-  { topic: 'retention', prefix: 'cannot delete old snapshots: ', command: 'prune' },
-  { topic: 'verification', prefix: 'cannot verify stored snapshots: ', command: 'verify' },
-] as const;
+type JobCheck = (job: JobState, state: ClusterState) => Iterable<ProblemDraft>;
+
+const CANNOT_DELETE = {
+  topic: 'retention',
+  prefix: 'cannot delete old snapshots: ',
+  command: 'prune',
+} as const;
+const CANNOT_VERIFY = {
+  topic: 'verification',
+  prefix: 'cannot verify stored snapshots: ',
+  command: 'verify',
+} as const;
+
+/**
+ * How the failures of each job become problems. A new job does not compile without a row. The job `snapshot`
+ * is in `snapshot-problems.ts`, because it shares its problems with overdue snapshots and outages.
+ */
+const JOB_CHECKS: Readonly<Record<Exclude<JobName, 'snapshot'>, JobCheck>> = {
+  retention: (job, state) => describeFailures(job, state, CANNOT_DELETE),
+  verification: (job, state) => describeFailures(job, state, CANNOT_VERIFY),
+  changes: checkChanges,
+  retain_check: checkRetainContradiction,
+  cleanup: checkCleanup,
+};
 
 export function* checkProcess(state: ClusterState): Generator<ProblemDraft> {
   const { process_failures = {}, destinations } = state;
@@ -53,14 +78,74 @@ export function* checkProcess(state: ClusterState): Generator<ProblemDraft> {
 }
 
 export function* checkJobs(state: ClusterState): Generator<ProblemDraft> {
-  for (const { topic, prefix, command } of REPORTED_JOBS) {
-    const { failure, errors = {} } = state.jobs[topic] ?? {};
-    if (failure) yield draftProblem(topic, withRetrySteps(failure, state, command), { prefix });
-    for (const [destination, error] of Object.entries(errors)) {
-      if (isDamage(error)) yield draftProblem('damaged', toCause(error), { destination, level: 'failing' });
-      else yield draftProblem(topic, withRetrySteps(error, state, command), { prefix, destination });
-    }
+  for (const [name, check] of Object.entries(JOB_CHECKS)) yield* check(state.jobs[name] ?? NEVER_RUN, state);
+}
+
+function* describeFailures(
+  { failure, errors }: Pick<JobState, 'failure' | 'errors'>,
+  state: ClusterState,
+  {
+    topic,
+    prefix,
+    command,
+  }: { readonly topic: Topic; readonly prefix: string; readonly command: RetryCommand },
+): Generator<ProblemDraft> {
+  if (failure) yield draftProblem(topic, withRetrySteps(failure, state, command), { prefix });
+  for (const [destination, error] of Object.entries(errors)) {
+    // In other jobs, a mismatch is about a file that was just written, not about a stored snapshot.
+    if (topic === 'verification' && isDamage(error))
+      yield draftProblem('damaged', toCause(error), { destination, level: 'failing' });
+    else yield draftProblem(topic, withRetrySteps(error, state, command), { prefix, destination });
   }
+}
+
+/** The listing already reports the damage that this job has found, and a destination that cannot be read. */
+function checkChanges(job: JobState, state: ClusterState): Iterable<ProblemDraft> {
+  const errors = selectUnexplained(
+    job,
+    state,
+    (error, { read_failure }) => isDamage(error) || error.code === read_failure?.code,
+  );
+  return describeFailures({ ...job, errors }, state, CANNOT_VERIFY);
+}
+
+/** The leader already reports a full destination, and an unusable signing key has its own problem. */
+function checkRetainContradiction(job: JobState, state: ClusterState): Iterable<ProblemDraft> {
+  const errors = selectUnexplained(
+    job,
+    state,
+    ({ code }) => code === 'storage_no_space' || code === state.key_failure?.code,
+  );
+  const prefix = `${state.node} cannot stop a lower "retain" from applying: `;
+  return describeFailures({ ...job, errors }, state, { topic: 'access', prefix, command: 'check' });
+}
+
+/** If a snapshot has failed, too, that problem already shows the cause. */
+function checkCleanup(job: JobState, state: ClusterState): Iterable<ProblemDraft> {
+  const { snapshot = NEVER_RUN } = state.jobs;
+  const failure = snapshot.failure ? undefined : job.failure;
+  const errors = selectUnexplained(job, state, (_, { name }) => name in snapshot.errors);
+  const prefix = 'cannot remove temporary files: ';
+  return describeFailures({ failure, errors }, state, { topic: 'cleanup', prefix, command: 'check' });
+}
+
+/**
+ * Returns the errors of a job whose cause no other problem shows. An outage explains an error if the
+ * destination fails now, or if the run began before the destination's last outage ended.
+ */
+function selectUnexplained(
+  job: JobState,
+  { destinations }: ClusterState,
+  isReportedElsewhere: (error: Failure, destination: DestinationState) => boolean,
+): JobState['errors'] {
+  const errors: Record<string, Failure> = {};
+  for (const destination of destinations) {
+    const { name, failure, reachable_since = '' } = destination;
+    const error = job.errors[name];
+    const isFromOutage = failure !== undefined || job.started_at < reachable_since;
+    if (error && !isFromOutage && !isReportedElsewhere(error, destination)) errors[name] = error;
+  }
+  return errors;
 }
 
 const CANARY_PREFIXES = {
@@ -77,26 +162,6 @@ export function* checkCanaryWrites(state: ClusterState): Generator<ProblemDraft>
     if (!failure.is_repeated && meaningOf(failure.code).isRetryable) continue;
     const prefix = CANARY_PREFIXES[failure.step];
     yield draftProblem('canary', withRetrySteps(failure, state, 'snapshot'), { prefix });
-  }
-}
-
-/**
- * Reports a failure to remove temporary files. If a snapshot or a listing has failed, too, that problem
- * already shows the cause, so the cleanup is not reported.
- */
-export function* checkCleanup(state: ClusterState): Generator<ProblemDraft> {
-  const { jobs, destinations } = state;
-  const { cleanup, snapshot } = jobs;
-  if (!cleanup) return;
-  const prefix = 'cannot remove temporary files: ';
-  if (cleanup.failure && !snapshot?.failure)
-    yield draftProblem('cleanup', withRetrySteps(cleanup.failure, state, 'check'), { prefix });
-  for (const { name, failure, reachable_since = '' } of destinations) {
-    const error = cleanup.errors[name];
-    // Ignore the error if the destination fails now, or if the cleanup began before the destination's last
-    // outage ended. The outage explains the error.
-    if (!error || failure || snapshot?.errors[name] || cleanup.started_at < reachable_since) continue;
-    yield draftProblem('cleanup', withRetrySteps(error, state, 'check'), { prefix, destination: name });
   }
 }
 

@@ -14,7 +14,8 @@ export function* checkNode(state: ClusterState): Generator<ProblemDraft> {
 
 function* checkToken(state: ClusterState): Generator<ProblemDraft> {
   const { node, role, vault } = state;
-  if (!vault.token_failure) return;
+  // While Vault is unavailable, no login can succeed, and the outage is the problem.
+  if (!vault.token_failure || vault.failure) return;
   const failure = withRetrySteps(vault.token_failure, state);
   const expiresAt = vault.token_expires_at;
   if (expiresAt) {

@@ -18,10 +18,13 @@ export function describeExtraRetention(state: ClusterState, now: Date): readonly
 
 function describeLowerRetain({ catalog }: DestinationState, state: ClusterState): string | undefined {
   if (!catalog?.retain || !catalog.lower_retain) return undefined;
-  const { retain, node, applies_at } = catalog.lower_retain;
+  const { retain, node, applies_at, contradicted_by } = catalog.lower_retain;
   const change = `"retain" on ${node} keeps ${describePolicy(retain)} instead of ${describePolicy(catalog.retain)}`;
+  if (applies_at === null)
+    return `${change}. That does not apply while ${contradicted_by} keeps more: set the same on all nodes`;
+  const condition = contradicted_by ? ` unless ${contradicted_by} still keeps more` : '';
   const command = formatFix(cli('prune'), state);
-  return `${change}. That applies from ${formatTime(new Date(applies_at))}, or when you run ${command} there`;
+  return `${change}. That applies from ${formatTime(new Date(applies_at))}${condition}, or when you run ${command} there`;
 }
 
 function describeLatestBreak({ catalog }: DestinationState, now: Date): string | undefined {

@@ -15,7 +15,7 @@ import { lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState } from '../../cluster/state/cluster-state.ts';
 import { checkDestinationContents, checkMassDeletions } from './destination-problems.ts';
 import { formatFix } from './fix.ts';
-import { checkCanaryWrites, checkCleanup, checkDrill, checkJobs, checkProcess } from './job-problems.ts';
+import { checkCanaryWrites, checkDrill, checkJobs, checkProcess } from './job-problems.ts';
 import { checkNode } from './node-problems.ts';
 import { formatRemainder, listNames, type Problem, type ProblemDraft, sentenceOf } from './problem.ts';
 import { visibleDestinations } from './reporter.ts';
@@ -40,7 +40,6 @@ export function runChecks(state: ClusterState, now: Date): readonly ProblemDraft
     ...checkProcess(state),
     ...checkJobs(state),
     ...checkCanaryWrites(state),
-    ...checkCleanup(state),
     ...checkDrill(state, now),
     ...checkNode(state),
   ];

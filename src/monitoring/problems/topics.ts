@@ -2,6 +2,7 @@
 // file has the alerting rules of each topic. The names are public, because receivers route alerts by them.
 
 import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
+import type { JobName } from '../../cluster/jobs/job.ts';
 
 export interface TopicRules {
   /**
@@ -20,11 +21,29 @@ export interface TopicRules {
    *   a watcher.
    * - `leader job`: this node is the leader or a watcher, so it still runs the job that had failed. If this
    *   node has become a standby, it closes the alert and leaves the problem to the new leader.
-   * - `cleanup job`: the cleanup job has no failure on record.
+   * - `manifests`: this node can list the destination, and read the manifests there.
+   * - `access check`: like `listing`. But only a standby checks its keys, so a leader has to store a snapshot.
+   * - `measurement`: this process has measured the disk.
+   * - `secret read`: the secret stores have responded to this process.
+   * - `login`: Vault responds, and the token has no failure on record.
+   * - `job`: each of the `jobs` has run.
    * - `reload`: no further proof is needed, because the problem only disappears when a valid configuration is
    *   loaded.
    */
-  readonly resolvedBy: 'listing' | 'new snapshot' | 'Vault check' | 'leader job' | 'cleanup job' | 'reload';
+  readonly resolvedBy:
+    | 'listing'
+    | 'new snapshot'
+    | 'Vault check'
+    | 'leader job'
+    | 'manifests'
+    | 'access check'
+    | 'measurement'
+    | 'secret read'
+    | 'login'
+    | 'job'
+    | 'reload';
+  /** The jobs that must have no failure on record either, because another problem can hide their failures. */
+  readonly jobs?: readonly JobName[];
   /**
    * How long the problem must last before it causes an alert, unless its level is `failing`. The delays exist
    * because operators patch servers, storage services have short outages, and deleting old snapshots can
@@ -38,10 +57,22 @@ export interface TopicRules {
 const CAN_WAIT = 'alerts-that-can-wait';
 
 const TOPICS = {
-  access: { reportedBy: 'each node', resolvedBy: 'listing', delayMs: 5 * MINUTE_MS, guide: CAN_WAIT },
+  access: {
+    reportedBy: 'each node',
+    resolvedBy: 'access check',
+    jobs: ['retain_check'],
+    delayMs: 5 * MINUTE_MS,
+    guide: CAN_WAIT,
+  },
   alias: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   canary: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
-  cleanup: { reportedBy: 'each node', resolvedBy: 'cleanup job', delayMs: HOUR_MS, guide: CAN_WAIT },
+  cleanup: {
+    reportedBy: 'each node',
+    resolvedBy: 'job',
+    jobs: ['cleanup'],
+    delayMs: HOUR_MS,
+    guide: CAN_WAIT,
+  },
   client_certificate: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
   clock: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
   clone: {
@@ -56,8 +87,8 @@ const TOPICS = {
     delayMs: 0,
     guide: 'the-configuration-is-invalid',
   },
-  damaged: { reportedBy: 'one node', resolvedBy: 'listing', delayMs: 0, guide: 'a-snapshot-is-damaged' },
-  disk_space: { reportedBy: 'each node', resolvedBy: 'listing', delayMs: 0, guide: CAN_WAIT },
+  damaged: { reportedBy: 'one node', resolvedBy: 'manifests', delayMs: 0, guide: 'a-snapshot-is-damaged' },
+  disk_space: { reportedBy: 'each node', resolvedBy: 'measurement', delayMs: 0, guide: CAN_WAIT },
   drill: { reportedBy: 'one node', resolvedBy: 'listing', delayMs: 0, guide: CAN_WAIT },
   drill_records: {
     reportedBy: 'one node',
@@ -85,7 +116,7 @@ const TOPICS = {
   secret_id: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   secret_store: {
     reportedBy: 'each node',
-    resolvedBy: 'Vault check',
+    resolvedBy: 'secret read',
     delayMs: 15 * MINUTE_MS,
     guide: CAN_WAIT,
   },
@@ -97,11 +128,11 @@ const TOPICS = {
   },
   suspicious: {
     reportedBy: 'one node',
-    resolvedBy: 'listing',
+    resolvedBy: 'manifests',
     delayMs: 0,
     guide: 'unsigned-or-suspicious-snapshots',
   },
-  token: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
+  token: { reportedBy: 'each node', resolvedBy: 'login', delayMs: 0, guide: CAN_WAIT },
   too_many_files: { reportedBy: 'one node', resolvedBy: 'listing', delayMs: 0, guide: CAN_WAIT },
   unreadable: {
     reportedBy: 'one node',
@@ -111,12 +142,18 @@ const TOPICS = {
   },
   unsigned: {
     reportedBy: 'one node',
-    resolvedBy: 'listing',
+    resolvedBy: 'manifests',
     delayMs: 0,
     guide: 'unsigned-or-suspicious-snapshots',
   },
   vault: { reportedBy: 'one node', resolvedBy: 'Vault check', delayMs: HOUR_MS, guide: 'no-new-snapshots' },
-  verification: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: HOUR_MS, guide: CAN_WAIT },
+  verification: {
+    reportedBy: 'one node',
+    resolvedBy: 'leader job',
+    jobs: ['changes'],
+    delayMs: HOUR_MS,
+    guide: CAN_WAIT,
+  },
 } as const satisfies Record<string, TopicRules>;
 
 export type Topic = keyof typeof TOPICS;

@@ -31,7 +31,11 @@ export function withLoginTimeout<Args extends readonly unknown[], Credentials>(
       login = undefined;
       // Throw a new error instead of the caught error, because Google's SDK tries to modify the error that it
       // gets.
-      throw toStorageError(error, errors).about('no credentials');
+      const failure = toStorageError(error, errors).about('no credentials');
+      if (failure.code !== 'storage_denied') throw failure;
+      // A refused login must not look like a missing permission, which is expected with `write_only`.
+      const advice = 'check the identity of this host or pod, and that it is allowed to assume its role';
+      throw new SnapshotError('storage_login_failed', failure.fact, { ...failure.parts, advice });
     }
   };
 }

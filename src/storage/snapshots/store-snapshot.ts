@@ -33,7 +33,9 @@ export async function storeSnapshot(
   const { storage, staticName } = folder;
   const key = newSnapshotKey(folder, name);
   const replaces = staticName !== undefined;
-  const snapshot = { key, role: 'snapshot', replaces, read, file, expectedSize } as const;
+  // Only a snapshot that is being taken has a spool file. A copy keeps the name of its original.
+  const hasNewName = file !== undefined && !replaces;
+  const snapshot = { key, role: 'snapshot', replaces, hasNewName, read, file, expectedSize } as const;
   const stored = await store(storage, snapshot, retries, signal).catch(async (error: unknown) => {
     if (!hasCode(error, 'storage_exists')) throw error;
     // The existing object is fine if it has the bytes of this snapshot.
@@ -46,7 +48,7 @@ export async function storeSnapshot(
   });
 
   const { manifest, bytes, unsigned } = await getManifest();
-  const manifestObject = { key: manifestKey(key), role: 'manifest', replaces, bytes } as const;
+  const manifestObject = { key: manifestKey(key), role: 'manifest', replaces, hasNewName, bytes } as const;
   await storeBytes(storage, manifestObject, retries, signal).catch(async (error: unknown) => {
     if (!hasCode(error, 'storage_exists')) throw error;
     const existing = await readManifest(folder, baseName(key), signal);

@@ -15,7 +15,7 @@ import { anySignal, NEVER_ABORTED, timedOut, unlessAborted, withTimeout } from '
 import type { Log } from '../../base/log.ts';
 import type { Secret } from '../../base/secret.ts';
 import { type Clock, waitFor } from '../../base/time/clock.ts';
-import { HOUR_MS } from '../../base/units.ts';
+import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
 import { authMethodOf, authMethodRulesOf, type LoginSettings } from '../../configuration/login.ts';
 import { hasCode, ignoreCodes, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import * as api from '../api.ts';
@@ -36,6 +36,9 @@ const CHECK_INTERVAL_MS = 60_000;
  * The pause after each renewal. Without it, a token with a very short TTL would cause a flood of renewals.
  */
 const PAUSE_AFTER_RENEWAL_MS = 1_000;
+/** After this many denied renewals in a row, a token is expected to expire, so that the operator is warned. */
+const MAX_DENIED_RENEWALS = 3;
+const LOOKUP_RETRY_MS = 5 * MINUTE_MS;
 const CLOSE_TIMEOUT_MS = 5_000;
 /**
  * These errors mean that Vault is unavailable, not that the token is bad. So any successful request proves
@@ -57,6 +60,8 @@ export interface ActiveToken extends TokenInfo {
   readonly expiresAtMs: number;
   /** Whether the token might still have the long TTL that `measureRemainingLife` has asked for. */
   readonly needsTtlReset?: boolean;
+  /** How many renewals in a row Vault has denied. */
+  readonly deniedRenewals?: number;
 }
 
 export interface VaultAccess {
@@ -135,6 +140,10 @@ export class Session {
     if (this.#problem === undefined) return undefined;
     const durationMs = this.#deps.clock.monotonicMs() - this.#problem.sinceMs;
     return durationMs < CHECK_INTERVAL_MS ? undefined : this.#problem.error;
+  }
+
+  get hasWorkingToken(): boolean {
+    return this.#active !== undefined && this.#problem === undefined;
   }
 
   /** Allows the next login immediately, because the credentials might have been fixed. */
@@ -375,6 +384,8 @@ export class Session {
   async #renewIfDue(signal: AbortSignal): Promise<number> {
     const active = await this.getValidToken(signal);
     const { ttlMs, isFromLogin, isRenewable, expiresAtMs } = active;
+    if (await this.#retryDenied(active, signal))
+      return Math.max(PAUSE_AFTER_RENEWAL_MS, Math.min(ttlMs / 30, CHECK_INTERVAL_MS));
     // Nothing can be done here about a configured token that cannot be renewed. `CredentialMonitor` reports it.
     if (ttlMs === 0 || (!isFromLogin && !isRenewable)) return CHECK_INTERVAL_MS;
 
@@ -387,6 +398,22 @@ export class Session {
     if (isRenewable) await this.#renew(active, signal);
     else await this.#replace(active, signal);
     return PAUSE_AFTER_RENEWAL_MS;
+  }
+
+  /**
+   * Repeats a lookup or a renewal that Vault has denied, and returns whether it did. A denial is not final,
+   * because it can come from a proxy, or from a policy that is corrected later.
+   */
+  async #retryDenied(active: ActiveToken, signal: AbortSignal): Promise<boolean> {
+    const { token, isFromLogin, creation, ttlMs, obtainedAtMs, expiresAtMs, deniedRenewals } = active;
+    const nowMs = this.#deps.clock.monotonicMs();
+    const wasLookupDenied = token !== undefined && !isFromLogin && creation === undefined && ttlMs === 0;
+    // With a tenth of its lifetime left, a token from a login is replaced instead.
+    const retryUntilMs = isFromLogin ? expiresAtMs - ttlMs / 10 : expiresAtMs;
+    if (wasLookupDenied && nowMs - obtainedAtMs >= LOOKUP_RETRY_MS) await this.#login(signal);
+    else if (deniedRenewals && nowMs < retryUntilMs) await this.#renew(active, signal);
+    else return false;
+    return true;
   }
 
   async #renew(active: ActiveToken, signal: AbortSignal): Promise<void> {
@@ -404,14 +431,21 @@ export class Session {
         isRenewable,
         expiresAtMs: clock.monotonicMs() + ttlMs,
         needsTtlReset: false,
+        deniedRenewals: 0,
       });
     } catch (error) {
       const { httpStatus: status } = toSnapshotError(error);
+      if (status === 403) {
+        const deniedRenewals = (active.deniedRenewals ?? 0) + 1;
+        const isRenewable = deniedRenewals < MAX_DENIED_RENEWALS;
+        this.#updateToken(active, { deniedRenewals, isRenewable, needsTtlReset: false });
+        return;
+      }
       // These statuses mean that the token can never be renewed again. At the maximum TTL, Vault can also
       // respond with 500.
-      const isFinal = status === 400 || status === 403 || (status === 500 && active.isFromLogin);
+      const isFinal = status === 400 || (status === 500 && active.isFromLogin);
       if (!isFinal) throw error;
-      this.#updateToken(active, { isRenewable: false, needsTtlReset: false });
+      this.#updateToken(active, { isRenewable: false, needsTtlReset: false, deniedRenewals: 0 });
     }
   }
 

@@ -580,7 +580,7 @@ describe('a job', () => {
   it('cannot stop the loop or other jobs with an exception', async () => {
     const { clock, aws, fixture } = await createHourlyCluster();
     const broken: Job = {
-      name: 'broken',
+      name: 'verification',
       trigger: { dueAt: () => dueTime },
       runsOn: 'leader',
       finishesOnStop: true,
@@ -590,7 +590,7 @@ describe('a job', () => {
     await clock.advance(HOUR_MS);
     await stop();
     expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00']);
-    expect(loop.state.jobs.broken?.failure).toMatchObject({ code: 'internal' });
+    expect(loop.state.jobs.verification?.failure).toMatchObject({ code: 'internal' });
   });
 
   it.each([
@@ -602,7 +602,7 @@ describe('a job', () => {
     const abort = new AbortController();
     const started = Promise.withResolvers<void>();
     const job: Job = {
-      name: 'endless',
+      name: 'verification',
       trigger: { dueAt: () => dueTime },
       runsOn: 'leader',
       ...options,
@@ -634,7 +634,7 @@ describe('a job', () => {
     const { clock, fixture } = await createHourlyCluster();
     const hang = () => new Promise(() => undefined);
     const job: Job = {
-      name: 'hanging',
+      name: 'verification',
       trigger: { dueAt: () => dueTime },
       runsOn: 'every node',
       run: hang,
@@ -669,7 +669,7 @@ describe('a job', () => {
     addSnapshot(aws, new Date('2026-02-01T00:00:00Z'));
     const startMinutes: number[] = [];
     const weekly: Job = {
-      name: 'weekly',
+      name: 'verification',
       trigger: { schedule: { kind: 'interval', everyMs: 7 * DAY_MS } },
       runsOn: 'leader',
       finishesOnStop: true,
@@ -711,7 +711,7 @@ describe('a job', () => {
     if (isStateLost) addSnapshot(aws, clock.now());
     const runDays: number[] = [];
     const weekly: Job = {
-      name: 'weekly',
+      name: 'verification',
       trigger: { schedule: { kind: 'interval', everyMs: 7 * DAY_MS } },
       runsOn: 'leader',
       async run({ destinations, report }) {

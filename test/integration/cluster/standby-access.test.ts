@@ -3,20 +3,31 @@
 
 import { expect, it } from 'vitest';
 import { MINUTE_MS } from '../../../src/base/units.ts';
+import { SavedFile } from '../../../src/cluster/state/saved-file.ts';
+import { openStateFile } from '../../../src/cluster/state/state-file.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { findProblems } from '../../../src/monitoring/problems/problems.ts';
 import { isReporter } from '../../../src/monitoring/problems/reporter.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { respondWith, WebReceiver } from '../../support/fakes/web-receiver.ts';
 import {
   addSnapshot,
   type ClusterFixture,
+  checkNow,
   createClusterFixture,
   destinationOf,
   runFor,
   startLoop,
 } from '../../support/fixtures/cluster-fixture.ts';
+import {
+  createVaultClientFixture,
+  refused,
+  STANDBY_RESPONSES,
+  type VaultResponses,
+} from '../../support/fixtures/vault-client-fixture.ts';
+import { storageForTest } from '../../support/storage/storage-for-test.ts';
 
 async function createStandby(isWriteOnly = false, kind = 'aws') {
   const clock = new FakeClock();
@@ -79,4 +90,54 @@ it('leaves the alert about an outage of the bucket to the leader', async () => {
   failRequestsWith(new SnapshotError('storage_unavailable', 'status 503'));
   await runFor(fixture, 20 * MINUTE_MS);
   expect(alertsOf(fixture)).toEqual([]);
+});
+
+it('reports that it cannot assume its role, even with "write_only"', async () => {
+  const sts = await WebReceiver.start();
+  const denial =
+    '<ErrorResponse><Error><Code>AccessDenied</Code><Message>not authorized</Message></Error></ErrorResponse>';
+  sts.replies = [respondWith(403, {}, denial)];
+  const block = {
+    s3_bucket: 'snapshots',
+    s3_endpoint: sts.address,
+    access_key_id: 'id',
+    secret_access_key: 'secret',
+    s3_role: { RoleArn: 'arn:aws:iam::123456789012:role/snapshots', endpoint: sts.address },
+  };
+  const fixture = await createClusterFixture([
+    destinationOf(storageForTest({ kind: 'aws', block }), { isWriteOnly: true }),
+  ]);
+  fixture.vault.leaderships = [STANDBY];
+  await checkNow(fixture);
+  expect(alertsOf(fixture)).toEqual([
+    'attention access: vault-0 cannot store snapshots if it becomes the leader: no credentials: AccessDenied: not authorized',
+  ]);
+});
+
+it('reports a failed login until one succeeds, even after a restart', async () => {
+  const denied = { ...STANDBY_RESPONSES, 'auth/approle/login': refused(400, 'invalid role or secret ID') };
+  const { fixture } = await createStandby();
+  const { cluster, directory, log } = fixture;
+  const owner = { host: 'vault-2', pid: 1, startedMs: 0 };
+  const file = openStateFile(
+    cluster,
+    '',
+    new SavedFile({ path: async () => `${directory}/state.json`, owner, log }),
+  );
+  fixture.vault.tokenError = new SnapshotError('vault_login_failed', 'invalid role or secret ID');
+  await file.save(await checkNow(fixture));
+
+  const topicsAfterRestart = async (responses: VaultResponses) => {
+    const { client, clock } = await createVaultClientFixture(responses);
+    client.keepAlive();
+    await clock.untilAsleep();
+    const state = await checkNow({
+      ...fixture,
+      cluster: { ...cluster, vault: client },
+      state: await file.load(),
+    });
+    return findProblems(state, clock.now()).map(({ topic }) => topic);
+  };
+  expect(await topicsAfterRestart(denied)).toContain('token');
+  expect(await topicsAfterRestart(STANDBY_RESPONSES)).not.toContain('token');
 });

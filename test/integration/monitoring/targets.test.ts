@@ -164,6 +164,40 @@ describe('a webhook', () => {
     ]);
   });
 
+  it.each([
+    { statuses: [202, 500, 202], steps: ['failing', 'good'], action: 'resolve' },
+    { statuses: [202, 500, 202], steps: ['failing', 'failing'], action: 'trigger' },
+    { statuses: [202, 202, 202, 500, 202], steps: ['failing', 'good', 'failing'], action: 'trigger' },
+  ])('corrects the PagerDuty incidents after a partial delivery: $steps', async ({
+    statuses,
+    steps,
+    action,
+  }) => {
+    const receiver = await WebReceiver.start();
+    receiver.replies = statuses.map((status) => respondWith(status));
+    const webhook = [{ ...webhookSettings(receiver.address, 'key'), format: 'pagerduty' as const }];
+    const log = new RecordingLog();
+    const receivers = await createReceivers([settingsFor({ notify: { webhook } })], log);
+    const owner = { host: 'vault-1', pid: 1, startedMs: 0 };
+    const deps = {
+      ...ownedDirectory(await scratchDirectory()),
+      owner,
+      log,
+      clock: new FakeClock(NOW.toISOString()),
+    };
+
+    for (const step of steps) {
+      const errors = step === 'failing' ? { disk: ACCESS_DENIED, 's3-frankfurt': ACCESS_DENIED } : {};
+      await new Notifier(receivers, deps).notify(
+        [exampleState({ jobs: { snapshot: exampleJob({ errors }) } })],
+        true,
+      );
+    }
+
+    const afterFailure = receiver.received.slice(statuses.indexOf(500) + 1);
+    expect(afterFailure.map(({ body }) => JSON.parse(body).event_action)).toEqual([action, action]);
+  });
+
   it('gets one message for all clusters that use it, and none about others', async () => {
     // The last character of each cluster's name selects its webhook, so the first two clusters share one.
     const settings = ['a/1', 'b/1', 'c/2'].map((name) =>

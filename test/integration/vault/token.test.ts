@@ -269,6 +269,21 @@ describe('a token from the configuration', () => {
     expect(fixture.calls()).toEqual([`${LOOKUP} given`, `${RENEW} given`]);
   });
 
+  it.each([
+    { path: RENEW, denials: 1 },
+    { path: RENEW, denials: 5 },
+    { path: LOOKUP, denials: 1 },
+  ])('is still renewed after $denials denials of $path', async ({ path, denials }) => {
+    const { fixture, client, clock } = await createFixtureWithTokenFile('given');
+    let requests = 0;
+    fixture.answers = {
+      [path]: () => (++requests <= denials ? refused(403, 'permission denied') : undefined),
+    };
+    client.keepAlive();
+    for (let elapsedMs = 0; elapsedMs < 4_500_000; ) elapsedMs += await clock.passWait();
+    expect(client.tokenExpiresAt?.getTime()).toBeGreaterThan(clock.now().getTime());
+  });
+
   it('is replaced as soon as its file changes, but not if the file is missing', async () => {
     const { token_path, client, calls } = await createFixtureWithTokenFile('given');
     await downloadSnapshot(client);

@@ -50,6 +50,7 @@ export class FakeVault implements Vault {
   clockSkewMs: number | undefined = 0;
   tokenExpiresAt: Date | undefined;
   tokenError: SnapshotError | undefined;
+  readonly hasWorkingToken = true;
   /** The version of the canary's KV secrets engine, or how writing the canary fails. */
   canary: 1 | 2 | ScriptedFailure = 2;
   /** All canaries that were written, in order. */

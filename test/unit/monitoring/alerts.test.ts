@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
-import type { ClusterState } from '../../../src/cluster/state/cluster-state.ts';
+import type { ClusterState, DestinationState } from '../../../src/cluster/state/cluster-state.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import type { Alert, AlertMessage } from '../../../src/monitoring/alerts/message.ts';
 import { logTarget, Notifier, type Ping, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
@@ -320,6 +320,80 @@ it.each<[string, ClusterState, number, string]>([
     clock.pass(20_000);
   }
   expect(sent()).toEqual([expected]);
+});
+
+const FAILED_AT_S3 = exampleJob({ errors: { s3: ACCESS_DENIED } });
+const CHANGES_FAIL = { ...HEALTHY, jobs: { changes: FAILED_AT_S3 } };
+const RETAIN_CHECK_FAILS = { ...STANDBY, jobs: { retain_check: FAILED_AT_S3 } };
+const SPOOL = { free_bytes: 1, measured_at: ago(0) };
+const withS3 = (changes: Partial<DestinationState>) => ({
+  destinations: [exampleDestination('s3', changes)],
+});
+const S3_IS_DAMAGED = withS3({ snapshots: [exampleSnapshot(MINUTE_MS, { state: 'damaged' })] });
+
+it.each<
+  [
+    alert: string,
+    event: string,
+    failing: Partial<ClusterState>,
+    hidden: Partial<ClusterState>,
+    fixed: Partial<ClusterState>,
+  ]
+>([
+  ['s3 verification', 'an outage', CHANGES_FAIL, { ...S3_UNREADABLE, jobs: CHANGES_FAIL.jobs }, {}],
+  [
+    's3 access',
+    'an outage',
+    RETAIN_CHECK_FAILS,
+    { ...RETAIN_CHECK_FAILS, ...withS3({ reachable_since: ago(0) }) },
+    STANDBY,
+  ],
+  [
+    'access',
+    'an election',
+    { ...STANDBY, key_failure: ACCESS_DENIED },
+    {},
+    { jobs: { snapshot: exampleJob({ last_success: { s3: ago(0) } }) } },
+  ],
+  [
+    'disk_space',
+    'a restart',
+    { disks: [{ ...SPOOL, shortage: ACCESS_DENIED }] },
+    { disks: [] },
+    { disks: [SPOOL] },
+  ],
+  [
+    'secret_store',
+    'a restart',
+    { process_failures: { secret_store: ACCESS_DENIED } },
+    { awaits_secret_stores: true },
+    {},
+  ],
+  ['s3 damaged', 'a reload', S3_IS_DAMAGED, withS3({ listed_at: undefined }), {}],
+  ['s3 damaged', 'a denied read', S3_IS_DAMAGED, withS3({ read_failure: ACCESS_DENIED }), {}],
+])('only resolves the alert "%s" after a success, not after %s', async (alert, _, failing, hidden, fixed) => {
+  const { notifier, sent } = await createFixture();
+  for (const changes of [failing, failing, hidden]) await notifier.notify([{ ...HEALTHY, ...changes }]);
+  expect(sent()).toEqual([`+ ${alert}`]);
+  await notifier.notify([{ ...HEALTHY, ...fixed }]);
+  expect(sent()).toEqual([`+ ${alert}`, `- ${alert}`]);
+});
+
+it('does not call a damaged snapshot repaired because another node takes over', async () => {
+  const { notifier, sent } = await createFixture();
+  const verification = exampleJob({ errors: { s3: { ...ACCESS_DENIED, code: 'storage_mismatch' } } });
+  const damaged = { ...HEALTHY, jobs: { verification } };
+  for (const state of [damaged, damaged, STANDBY]) await notifier.notify([state]);
+  expect(sent()).toEqual([
+    '+ s3 damaged',
+    '- s3 damaged (another node is the leader now and reports its own problems)',
+  ]);
+});
+
+it('sends one alert if both verification jobs fail', async () => {
+  const { notifier, sent } = await createFixture();
+  await notifier.notify([{ ...HEALTHY, jobs: { changes: FAILED_AT_S3, verification: FAILED_AT_S3 } }], true);
+  expect(sent()).toEqual(['+ s3 verification']);
 });
 
 it('sends an alert within a minute', async () => {

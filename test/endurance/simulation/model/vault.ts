@@ -25,6 +25,7 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
     },
     tokenExpiresAt: undefined,
     tokenError: undefined,
+    hasWorkingToken: true,
     checkCredentials: async () => [],
     keepAlive: () => undefined,
     resetLoginBackoff: () => undefined,

@@ -409,6 +409,21 @@ describe('a failure during retention', () => {
     expect(remainingDays(storage)).toEqual([2, 3]);
   });
 
+  it('has a whole interval to free disk space with --once, whatever the schedule says', async () => {
+    const fixture = await createCheckedCluster(
+      Object.assign(storageWith([1, 2, 3]), {
+        async reclaim(signal: AbortSignal) {
+          await vi.advanceTimersByTimeAsync(59 * MINUTE_MS);
+          signal.throwIfAborted();
+        },
+      }),
+    );
+    useFakeTimeouts();
+    await retentionJob(fixture.cluster, { isOnce: true }).run(taskOf(fixture.state));
+    expect(fixture.log.of('snapshot_pruned')).toHaveLength(1);
+    expect(fixture.log.of('prune_failed')).toEqual([]);
+  });
+
   it('stays a problem until the space is freed, even in runs that delete nothing, and after a restart', async () => {
     const clock = new FakeClock();
     let reclaimError: SnapshotError | undefined = DENIED;

@@ -7,6 +7,7 @@ import { describe, expect, it, vi } from 'vitest';
 import { keyPrefix } from '../../../../src/base/object-key.ts';
 import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { RunResult } from '../../../../src/cluster/jobs/snapshot-job.ts';
+import { snapshotJob } from '../../../../src/cluster/jobs/snapshot-job.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
 import { ManifestSchema, renderManifest } from '../../../../src/snapshot/manifest.ts';
 import { parseFields, parseRecord } from '../../../../src/snapshot/record-fields.ts';
@@ -19,11 +20,13 @@ import {
   addSnapshot,
   CLUSTER_ID,
   type ClusterFixture,
+  checkNow,
   createClusterFixture,
   destinationOf,
   runFor,
   snapshotNamesIn,
   startLoop,
+  taskOf,
 } from '../../../support/fixtures/cluster-fixture.ts';
 import { createKeyPair } from '../../../support/fixtures/signing-keys.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
@@ -581,4 +584,14 @@ describe('the canary', () => {
     });
     expect(requiringFixture.vault.calls).not.toContain('openSnapshot');
   });
+});
+
+it.each([1, 2])('stores the manifest with "write_only" if the response to commit %i is lost', async (nth) => {
+  const stat = () => Promise.reject(new SnapshotError('storage_denied', 'cannot read'));
+  const storage = new MemoryStorage({ wrap: (driver) => ({ ...driver, stat }) });
+  storage.inject({ step: 'commit-answer', nth });
+  const fixture = await createClusterFixture([destinationOf(storage, { isWriteOnly: true })]);
+  const { errors } = await snapshotJob(fixture.cluster).run(taskOf(await checkNow(fixture)));
+  expect(errors).toEqual({});
+  expect([...storage.objects.values()].map(({ role }) => role)).toEqual(['snapshot', 'manifest']);
 });

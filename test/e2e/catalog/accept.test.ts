@@ -112,6 +112,19 @@ describe('accept', () => {
     );
   });
 
+  it('does not accept a mass deletion with --yes before an alert has named it', async () => {
+    const laterEngine = await createEngine(vault);
+    const { host } = await causeTwoProblems();
+    await laterEngine.deleteSecrets();
+    await host.run('snapshot');
+
+    const refused = await host.run('accept', 'mass-deletion', '--yes');
+
+    expect(refused.code).not.toBe(0);
+    expect(JSON.stringify(refused)).toContain(laterEngine.path);
+    expect(await host.topics()).toContain('mass_deletion');
+  });
+
   it('does not accept a mass deletion that no snapshot shows yet', async () => {
     const reported = await createEngine(vault);
     const notYetReported = await createEngine(vault);

@@ -4,7 +4,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { MINUTE_MS } from '../../../src/base/units.ts';
-import { Bucket, isRead } from '../../support/catalog/bucket.ts';
+import { Bucket, isCatalog, isRead } from '../../support/catalog/bucket.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
@@ -32,6 +32,24 @@ describe('a bucket that fails right after a mass deletion', () => {
 
     expect(await bucket.snapshots()).toEqual([beforeDeletion, latest]);
     expect(stderr).toContain('records_not_compared');
+  });
+
+  it('gets the alert although it refuses the catalog, until you accept the deletion', async () => {
+    const engine = await createEngine(vault);
+    const { bucket, host } = await createFixture(1);
+    const beforeDeletion = await host.takeSnapshot();
+    await engine.deleteSecrets();
+
+    bucket.refuse = ({ action, file }) => (action === 'put' && isCatalog(file) ? 'AccessDenied' : undefined);
+    await host.takeSnapshot();
+    expect(host.alerts).toContain('mass_deletion');
+    expect(await host.topics()).toContain('mass_deletion');
+
+    bucket.refuse = () => undefined;
+    await host.accept('mass-deletion');
+    const latest = await host.takeSnapshot();
+    expect(await host.topics()).toEqual([]);
+    expect(await bucket.snapshots()).toEqual([beforeDeletion, latest]);
   });
 });
 

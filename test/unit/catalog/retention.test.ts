@@ -51,6 +51,15 @@ describe('a retention plan', () => {
     ]);
   });
 
+  it('keeps a new copy for an hour, because the manifest that pins it arrives later', () => {
+    const copiedAgo = (time: string, hours: number) => ({
+      ...unverified(time),
+      stored_at: new Date(NOW.getTime() - hours * HOUR_MS).toISOString(),
+    });
+    const snapshots = [snapshotAt('2026-01-03'), copiedAgo('2026-01-02', 0.9), copiedAgo('2026-01-01', 1.1)];
+    expect(removedNames(snapshots, { last: 1 })).toEqual(['2026-01-01']);
+  });
+
   it('keeps the latest snapshot whose contents were checked, until there is a later one', () => {
     const unchecked = (time: string) =>
       snapshotAt(time, { manifest: { ...EXAMPLE_SUMMARY, unknown_contents: ['state.bin'] } });

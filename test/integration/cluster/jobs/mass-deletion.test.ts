@@ -328,6 +328,60 @@ describe('the last snapshot before a mass deletion', () => {
     expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
   });
 
+  /** Refuses all new catalogs, and returns the function that ends this. */
+  function refuseCatalogs(storage: MemoryStorage): () => void {
+    storage.step = async (step, key) => {
+      if (step === 'open' && key.includes('catalog-')) throw new SnapshotError('storage_denied', 'denied');
+    };
+    return () => {
+      storage.step = async () => undefined;
+    };
+  }
+
+  it('is reported while the catalog cannot be stored, and is recorded afterwards', async () => {
+    const { aws, fixture } = await createHourlyCluster();
+    await takeHourly(fixture, [archiveWith(100)]);
+    const repair = refuseCatalogs(aws);
+    await takeHourly(fixture, [archiveWith(3)]);
+    expect(topicsOf(fixture)).toContain('mass_deletion');
+    repair();
+    await takeHourly(fixture, [archiveWith(100)]);
+    expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
+  });
+
+  it('is found in any of several new snapshots, even if the engine was filled again', async () => {
+    const { aws, fixture } = await createHourlyCluster();
+    await takeHourly(fixture, [archiveWith(100)]);
+    addSnapshot(aws, new Date('2026-03-01T12:10:00Z'), { records: { [MOUNT]: 3 } });
+    await takeHourly(fixture, [archiveWith(100)]);
+    expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
+  });
+
+  it.each([
+    { what: 'a second deletion after a recovery', counts: [100, 3, 100, 3], since: '14:00' },
+    { what: 'a later deletion of the rest', counts: [100, 40, 40, 3], since: '14:00' },
+    { what: 'one slow deletion', counts: [100, 60, 40, 25, 3], since: '12:00' },
+  ])('dates the problem, so that only a new deletion updates the alert: $what', async ({ counts, since }) => {
+    const { fixture } = await createHourlyCluster();
+    await takeHourly(fixture, counts.map((count) => archiveWith(count)));
+    const problems = findProblems(fixture.state, fixture.clock.now());
+    expect(problems.map((problem) => problem.since.slice(11, 16))).toEqual([since]);
+  });
+
+  it('keeps its manifest while it is missing, so that it is verified when it comes back', async () => {
+    const clock = new FakeClock();
+    const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+    const destination = destinationOf(aws, { retain: { ...KEEP_ALL, last: 2 } });
+    const fixture = await createClusterFixture([destination], { clock });
+    await takeHourly(fixture, [archiveWith(100), archiveWith(3)]);
+    const [key, object] = [...aws.objects].find(([candidate]) => candidate.endsWith('.snap'))!;
+    aws.objects.delete(key);
+    await takeHourly(fixture, [archiveWith(3)]);
+    aws.objects.set(key, object);
+    await takeHourly(fixture, [archiveWith(3)]);
+    expect(topicsOf(fixture)).toEqual(['mass_deletion']);
+  });
+
   it('stays if another host runs "prune"', async () => {
     const host = await createCliFixture({ settings: { retain: 2, cluster: { id: 'id-1' } } });
     for (const hours of [4, 3, 2, 1]) await host.put(hours);

@@ -2,8 +2,8 @@
 // manifests and damage markers that have changed since the last listing, and classify each snapshot.
 //
 // A snapshot is stored before its manifest, and deleted before it. So a manifest without a snapshot is a
-// leftover that can be deleted. A snapshot without a manifest is not a partial upload, because an upload only
-// becomes visible once it is complete.
+// leftover, which is deleted unless the catalog still expects the snapshot. A snapshot without a manifest is
+// not a partial upload, because an upload only becomes visible once it is complete.
 
 import { inParallel } from '../base/async/parallel.ts';
 import { baseName, type ObjectKey } from '../base/object-key.ts';

@@ -23,11 +23,49 @@ export const CatalogMemorySchema = v.object({
    * read at the destination, it stores no catalog, and this list is the only record of what must exist.
    */
   seen: v.array(v.string()),
+  /**
+   * The findings of an update whose catalog could not be stored, so that this node still reports them. They
+   * include those of the catalog before it. `latest` is the latest snapshot that was checked.
+   */
+  unstored: v.optional(
+    v.object({ ...v.pick(CatalogSchema, ['losses', 'breaks', 'protections']).entries, latest: v.string() }),
+  ),
 });
 export type CatalogMemory = Parsed<typeof CatalogMemorySchema>;
 
 export function expectedFiles({ catalog, seen }: CatalogMemory): readonly string[] {
   return [...seen, ...(catalog?.files ?? [])];
+}
+
+/** Returns the mass deletions and the breaks that this node knows, whether or not it could store them. */
+export function findingsOf({
+  catalog,
+  unstored,
+}: Pick<CatalogMemory, 'catalog' | 'unstored'>): Pick<Catalog, 'losses' | 'breaks'> {
+  const { losses = [], breaks = [] } = unstored ?? catalog ?? {};
+  return { losses: mergeMassDeletions(losses, catalog?.losses ?? []), breaks };
+}
+
+/** Returns what to remember of a catalog that could not be stored. */
+export function toUnstored({ losses, breaks, protections, files }: Catalog): CatalogMemory['unstored'] {
+  const latest = files.find((name) => takenAt(name));
+  return latest && losses.length + breaks.length > 0 ? { losses, breaks, protections, latest } : undefined;
+}
+
+/**
+ * Completes the update that could not be stored. Its snapshots enter the catalog along with their findings,
+ * because they would otherwise be checked again after an operator has accepted those findings.
+ */
+export function withUnstored(catalog: Catalog, memory: CatalogMemory, now: Date): Catalog {
+  const { unstored, seen } = memory;
+  if (!unstored) return catalog;
+  const checked = seen.filter((name) => takenAt(name) && name <= unstored.latest);
+  return {
+    ...catalog,
+    ...findingsOf(memory),
+    files: toFileList([...catalog.files, ...checked]),
+    protections: mergeTimedPins([...catalog.protections, ...unstored.protections], now),
+  };
 }
 
 /**
@@ -39,30 +77,46 @@ export function rememberCatalog(
   catalog: Catalog | undefined,
   { signatures }: SignedFolder,
 ): CatalogMemory {
-  const { catalog: remembered, catalog_version, seen } = memory;
+  const { catalog: remembered, catalog_version, seen, unstored } = memory;
   if (!catalog || !supersedes(catalog, remembered, signatures !== undefined))
-    return { catalog: remembered, catalog_version, seen };
+    return { catalog: remembered, catalog_version, seen, unstored };
   // If the new catalog shows that an operator has run `accept missing`, no file may still count as missing.
   // So `seen` is cleared. The next listing adds the files back that still exist.
   const wasAcceptedSince = catalog.missing_accepted_at !== (remembered?.missing_accepted_at ?? null);
-  return { catalog, catalog_version, seen: wasAcceptedSince ? [] : selectNewerFiles(catalog, seen) };
+  // The unstored findings end when any node has stored its own check of those snapshots. They also end with an
+  // acceptance. If that did not cover them, the next update finds them again.
+  const isSettled =
+    catalog.deletion_accepted_at !== (remembered?.deletion_accepted_at ?? null) ||
+    catalog.files.some((name) => unstored && takenAt(name) && name >= unstored.latest);
+  return {
+    catalog,
+    catalog_version,
+    seen: wasAcceptedSince ? [] : selectNewerFiles(catalog, seen),
+    unstored: isSettled ? undefined : unstored,
+  };
 }
 
 /** Adds the names of verified files that the node has stored or listed. */
 export function rememberFiles(memory: CatalogMemory, files: readonly string[]): CatalogMemory {
-  const { catalog, catalog_version, seen } = memory;
-  return { catalog, catalog_version, seen: toFileList([...seen, ...selectNewerFiles(catalog, files)]) };
+  const { catalog, catalog_version, seen, unstored } = memory;
+  return {
+    catalog,
+    catalog_version,
+    unstored,
+    seen: toFileList([...seen, ...selectNewerFiles(catalog, files)]),
+  };
 }
 
 /** Stops expecting these files, on this node only. This is for a node that cannot store a catalog. */
 export function forgetFiles(memory: CatalogMemory, files: readonly string[]): CatalogMemory {
-  const { catalog, catalog_version, seen } = memory;
+  const { catalog, catalog_version, seen, unstored } = memory;
   const forgotten = new Set(files);
   const isKept = (name: string) => !forgotten.has(name);
   return {
     catalog: catalog && { ...catalog, files: catalog.files.filter(isKept) },
     catalog_version,
     seen: seen.filter(isKept),
+    unstored,
   };
 }
 

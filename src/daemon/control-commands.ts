@@ -56,7 +56,7 @@ async function handleAccept(daemon: DaemonView, query: URLSearchParams): Promise
   const { cluster = '', destination = '', what = '', confirm, by } = Object.fromEntries(query);
   return await findRunner(daemon, cluster).loop.accept(
     destination,
-    { what: toAcceptable(what), confirm },
+    { what: toAcceptable(what), confirm, isUnattended: query.has('unattended') },
     by,
   );
 }

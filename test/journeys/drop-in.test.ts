@@ -59,8 +59,11 @@ describe('a daemon that replaces the Lucretius agent', () => {
     // With an hourly schedule, a second snapshot could become due during the test.
     const frequency = `${(365 * DAY_MS) / 1000}s`;
     const { destination, config, env } = await createLucretiusHost([old, older, oldest], { frequency });
-    // Copied files have a new modification time, so retention must use the time in the name.
-    await utimes(join(destination, oldest), new Date(), new Date());
+    // Copied files have other modification times, so retention must use the time in the name.
+    for (const [index, name] of [oldest, older, old].entries()) {
+      const copiedAt = new Date(Date.now() - (index + 1) * DAY_MS);
+      await utimes(join(destination, name), copiedAt, copiedAt);
+    }
     const daemon = startProgram([config], env);
     const [, location = ''] = CREATED.exec(await daemon.line(CREATED)) ?? [];
     await daemon.line(/run done/);

@@ -4,7 +4,7 @@
 // its data, without old KV versions, cubbyholes and bookkeeping.
 
 import * as v from 'valibot';
-import { Count, type Parsed } from '../../base/schema.ts';
+import { Count, type Parsed, Timestamp } from '../../base/schema.ts';
 import { formatCount } from '../../base/units.ts';
 import { MAX_MOUNTS } from '../../snapshot/archive/archive-contents.ts';
 import type { EngineData } from '../../snapshot/archive/engine-counter.ts';
@@ -27,6 +27,8 @@ export const MassDeletionSchema = v.object({
   after: Count,
   /** What `before` and `after` count. Version 2.0 can have stored null, which means storage entries. */
   unit: orNull(v.picklist(['secrets', 'entries'])),
+  /** When the daemon found the deletion. Version 2.0 did not record it. */
+  found_at: v.optional(Timestamp),
 });
 export type MassDeletion = Parsed<typeof MassDeletionSchema>;
 

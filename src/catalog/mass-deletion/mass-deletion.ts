@@ -19,6 +19,8 @@ export interface ComparisonRules {
   /** When someone last accepted a mass deletion or a clone. */
   readonly acceptedAt: string | undefined;
   readonly ignoredEngines: readonly string[];
+  /** The snapshots with which an earlier check could not compare. Each check retries them. */
+  readonly pending: ReadonlySet<string>;
   /**
    * Whether the catalog lacks this snapshot, which means that the snapshot was not checked for a mass
    * deletion yet.
@@ -30,11 +32,10 @@ export interface Comparison {
   readonly deletions: readonly MassDeletion[];
   /** The paths of the secrets engines in the latest snapshot, by UUID. */
   readonly paths: ReadonlyMap<string, string>;
-  /**
-   * This is only set if the check was incomplete, because a manifest could not be read. It names the last
-   * snapshot that was checked before, with which the latest snapshot should have been compared.
-   */
-  readonly notCompared?: string | undefined;
+  /** The earlier snapshots with which the latest snapshot was compared. */
+  readonly compared: readonly string[];
+  /** The earlier snapshots that had to be compared, but were not, because a manifest could not be read. */
+  readonly notCompared: readonly string[];
 }
 
 /**
@@ -53,7 +54,7 @@ export function selectSinceRestore(
 }
 
 /**
- * Compares the latest snapshot with earlier snapshots, to find a mass deletion. Finds nothing if the latest
+ * Compares each new snapshot with earlier snapshots, to find a mass deletion. Finds nothing if the latest
  * snapshot was already checked. Rejects if the destination fails.
  */
 export async function checkForMassDeletion(
@@ -62,19 +63,24 @@ export async function checkForMassDeletion(
   rules: ComparisonRules,
   signal: AbortSignal,
 ): Promise<Comparison> {
-  const { isNew, ignoredEngines } = rules;
+  const { isNew, ignoredEngines, pending, now } = rules;
   // A snapshot with unknown contents has no counts. The status says so, and retention keeps the last snapshot
   // that has counts, so the next such snapshot is compared with it.
   const [latest, ...earlier] = latestFirst.filter((snapshot) => !hasUnknownContents(snapshot));
   const [previous] = earlier;
-  if (!latest || !previous || !isNew(latest.name)) return { deletions: [], paths: new Map() };
+  if (!latest || !previous || !isNew(latest.name))
+    return { deletions: [], paths: new Map(), compared: [], notCompared: [] };
 
   // Two snapshots are always compared with the latest snapshot, however old they are: its predecessor, and
   // the last snapshot that was already checked. Otherwise, a deletion during an outage of more than a day
   // would go unnoticed.
   const lastChecked = earlier.find(({ name }) => !isNew(name)) ?? previous;
-  const selected = new Set([previous, lastChecked, ...sampleOfPastDay(earlier, rules)]);
-  const compared = earlier.filter((snapshot) => selected.has(snapshot));
+  // There are several new snapshots after a failed update. Any of them can be the only one that has the data,
+  // or the only one that lacks it.
+  const unchecked = thinOut(earlier.slice(0, earlier.indexOf(lastChecked)));
+  const retried = thinOut(earlier.filter(({ name }) => pending.has(name)));
+  const required = new Set([previous, lastChecked]);
+  const selected = new Set([...required, ...unchecked, ...retried, ...sampleOfPastDay(earlier, rules)]);
 
   const read = async ({ name }: StoredSnapshot) => {
     const file = await ignoreCodes(
@@ -85,14 +91,36 @@ export async function checkForMassDeletion(
     // A manifest without `engines` has nothing to compare, so it counts as unreadable.
     return file?.manifest.engines ? file.manifest : undefined;
   };
-  const [current, ...earlierManifests] = await inParallel([latest, ...compared], read, signal);
-  const manifests = earlierManifests.filter((manifest) => manifest !== undefined);
-  const isComplete = current !== undefined && manifests.some(({ name }) => name === lastChecked.name);
+  const results = await inParallel(
+    [latest, ...earlier.filter((snapshot) => selected.has(snapshot))],
+    read,
+    signal,
+  );
+  const manifests = results.filter((manifest) => manifest !== undefined);
+  const newNames = new Set([latest, ...unchecked].map(({ name }) => name));
+  const deletions = manifests.flatMap((manifest, index) =>
+    newNames.has(manifest.name)
+      ? findMassDeletions(manifests.slice(index + 1), manifest, ignoredEngines)
+      : [],
+  );
+
+  const [current] = results;
+  const compared = current ? manifests.slice(1).map(({ name }) => name) : [];
   return {
-    deletions: current ? findMassDeletions(manifests, current, ignoredEngines) : [],
+    deletions: deletions.map((deletion) => ({ ...deletion, found_at: now.toISOString() })),
     paths: new Map(Object.entries(current?.mounts ?? {})),
-    notCompared: isComplete ? undefined : lastChecked.name,
+    compared,
+    notCompared: [...required].map(({ name }) => name).filter((name) => !compared.includes(name)),
   };
+}
+
+/** Thousands of snapshots can be waiting for a check, and reading all their manifests would take too long. */
+const MAX_BACKLOG_SAMPLES = 24;
+
+/** Selects evenly spaced snapshots, including the oldest. */
+function thinOut(latestFirst: readonly StoredSnapshot[]): readonly StoredSnapshot[] {
+  const step = Math.ceil(latestFirst.length / MAX_BACKLOG_SAMPLES);
+  return latestFirst.toReversed().filter((_, index) => index % step === 0);
 }
 
 const LATEST_SAMPLE_COUNT = 4;

@@ -1,6 +1,7 @@
 import { bestEffort } from '../../base/async/timeout.ts';
 import { NO_LOG } from '../../base/log.ts';
 import { type Note, toDestinationNote } from '../../base/note.ts';
+import { findingsOf } from '../../catalog/memory.ts';
 import type { Cluster, Destination } from '../../cluster/cluster.ts';
 import { type OpenOptions, openCluster } from '../../cluster/open.ts';
 import type { ClusterState } from '../../cluster/state/cluster-state.ts';
@@ -126,7 +127,7 @@ export function selectReadable(
     contents.push({
       destination,
       snapshots: state.snapshots,
-      catalog: state.catalog,
+      catalog: state.catalog && { ...state.catalog, ...findingsOf(state) },
       expected: state.missing,
     });
   }

@@ -5,7 +5,7 @@ import type { CatalogUpdate } from '../../catalog/update.ts';
 import { keepsEverything } from '../../configuration/keys/retention.ts';
 import { SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import { snapshotNameOf } from '../../snapshot/name.ts';
-import { snapshotFileKeys } from '../../storage/snapshots/folder.ts';
+import { manifestKeyOf, snapshotFileKeys } from '../../storage/snapshots/folder.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 
 /** What retention is going to do at a destination, and the listing on which that is based. */
@@ -36,7 +36,7 @@ const MAX_FAILURES = 10;
 export async function deleteSnapshots(
   cluster: Cluster,
   destination: Destination,
-  { plan, inventory: { snapshots, leftovers, readError }, isRetainConfirmed }: PlannedPrune,
+  { plan, dropped, inventory: { snapshots, leftovers, missing, readError }, isRetainConfirmed }: PlannedPrune,
   signal: AbortSignal,
 ): Promise<RetentionResult> {
   const { pauseReason } = plan;
@@ -97,8 +97,14 @@ export async function deleteSnapshots(
     if (snapshotFile instanceof SnapshotError) errors.push(snapshotFile);
     else if (!snapshotFile) await deleteFiles(files);
   };
+  // A missing snapshot needs its manifest to count as verified when an operator puts it back.
+  const droppedNames = new Set(dropped);
+  const awaited = new Set(
+    missing.filter((name) => !droppedNames.has(name)).map((name) => manifestKeyOf(destination, name)),
+  );
+  const unneeded = leftovers.filter((key) => !awaited.has(key));
   // Without read permission, it is impossible to confirm that a snapshot is gone, so its leftover files stay.
-  const orphans = readError ? [] : [...Map.groupBy(leftovers, (file) => snapshotNameOf(baseName(file))!)];
+  const orphans = readError ? [] : [...Map.groupBy(unneeded, (file) => snapshotNameOf(baseName(file))!)];
   await inParallel(orphans, deleteIfOrphaned, signal);
 
   // Snapshots remain if the limit was reached, or if too many deletions have failed.

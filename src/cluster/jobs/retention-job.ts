@@ -12,6 +12,7 @@ import { describeBreak } from '../../catalog/breaks.ts';
 import type { Catalog } from '../../catalog/catalog.ts';
 import { retryOnConflict, storeCatalog } from '../../catalog/catalog-file.ts';
 import { takeInventory } from '../../catalog/inventory.ts';
+import { toUnstored } from '../../catalog/memory.ts';
 import { planCatalogUpdate } from '../../catalog/update.ts';
 import { describePolicy, KEEP_ALL } from '../../configuration/keys/retention.ts';
 import { hasCode, ignoreFailure, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
@@ -118,7 +119,12 @@ export async function runRetention(
   const { record } = options;
   const store = async (catalog: Catalog, planned: PlannedPrune, isLastAttempt: boolean) => {
     const attempt = { now: cluster.clock.now(), isLastAttempt };
-    const stored = await storeCatalog(destination, catalog, planned.inventory, attempt, signal);
+    const stored = await storeCatalog(destination, catalog, planned.inventory, attempt, signal).catch(
+      (error: unknown) => {
+        record?.(storage.name, (known) => ({ ...known, unstored: toUnstored(catalog) }));
+        throw error;
+      },
+    );
     record?.(storage.name, (known) => withCatalog(known, stored, destination));
     logExtraRetention(cluster.log.child({ destination: storage.name }), stored, planned);
   };
@@ -161,7 +167,7 @@ async function isFull(storage: Storage, error: unknown, signal: AbortSignal): Pr
 function logExtraRetention(
   log: Log,
   { breaks, lower_retain }: Catalog,
-  { inventory, notCompared }: PlannedPrune,
+  { inventory, notCompared = [] }: PlannedPrune,
 ): void {
   const { catalog: previous } = inventory.memory;
   if (lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at) {
@@ -175,8 +181,8 @@ function logExtraRetention(
     const fields = { event: 'history_changed', name: newBreak.name, reason: describeBreak(newBreak) };
     log.warn(fields, 'break in the history; keeping the earlier snapshots for two days');
   }
-  if (notCompared) {
-    const fields = { event: 'records_not_compared', name: notCompared };
+  for (const name of notCompared) {
+    const fields = { event: 'records_not_compared', name };
     log.warn(fields, 'cannot check for a mass deletion; keeping the earlier snapshot for a week');
   }
 }

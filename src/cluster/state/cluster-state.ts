@@ -319,9 +319,10 @@ export function withLocations(
  * Starts a destination afresh at a new location. It only keeps which files are expected, and the last drill.
  */
 function toMovedDestination(destination: DestinationState, now: Time): DestinationState {
-  const { name, location, is_per_node, catalog, seen, missing, missing_since, last_drill } = destination;
+  const { name, location, is_per_node, catalog, seen, unstored, missing, missing_since, last_drill } =
+    destination;
   const fresh = { name, location, is_per_node, snapshots: [], since: now, due_at: now, overdue_at: now };
-  return { ...fresh, catalog, seen, missing, missing_since, last_drill, moved_from: location };
+  return { ...fresh, catalog, seen, unstored, missing, missing_since, last_drill, moved_from: location };
 }
 
 export function toTime(ms: number): Time {

@@ -157,7 +157,8 @@ export function applyListing(
  * their problems. Only the uploads of this node are known at such a destination.
  */
 export function withoutListing(destination: DestinationState): DestinationState {
-  const { listed_at, has_more, failure, read_failure, catalog, catalog_version, ...rest } = destination;
+  const { listed_at, has_more, failure, read_failure, catalog, catalog_version, unstored, ...rest } =
+    destination;
   const snapshots = rest.snapshots.filter(
     ({ is_own_upload, state }) => is_own_upload && state === 'verified',
   );

@@ -5,6 +5,8 @@ import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
 import { describeSign, hasTooManyBreaks } from '../../catalog/breaks.ts';
 import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
+import { selectRepeatedDeletions } from '../../catalog/mass-deletion/incidents.ts';
+import { findingsOf } from '../../catalog/memory.ts';
 import {
   type ClusterState,
   type DestinationState,
@@ -79,7 +81,7 @@ function sayMissing({ length }: readonly unknown[], noun: string): string {
 
 /** Reports frequent breaks in the history. Usually, a clone of the cluster stores its snapshots here, too. */
 function* checkClone(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
-  const breaks = destination.catalog?.breaks ?? [];
+  const { breaks } = findingsOf(destination);
   if (!hasTooManyBreaks(breaks)) return;
   const hosts = listNames([...new Set(breaks.map(({ node }) => node))].sort());
   const signs = [...new Set(breaks.map(describeSign))].join('; ');
@@ -206,22 +208,28 @@ function* describeBadSnapshots(
 /** All destinations record the same deletion, so this returns a single problem for the whole cluster. */
 export function checkMassDeletions(state: ClusterState): readonly ProblemDraft[] {
   const affected = state.destinations.filter(hasMassDeletion);
-  const deletions = affected.flatMap(({ catalog }) => catalog?.losses ?? []);
+  const deletionsByDestination = affected.map((destination) => findingsOf(destination).losses);
+  const deletions = deletionsByDestination.flat();
   if (deletions.length === 0) return [];
   const [restore] = findRestores(state.destinations, new Date(state.at));
   const sinceRestore = deletions.filter(({ name }) => !restore || name >= restore.name);
   const mightBeRestored = restore !== undefined && sinceRestore.length === 0;
   // A later `since` is sent as an update. So it must stay the same while more secrets disappear, and while
-  // other destinations record the same deletion. It only moves if there is another deletion after a restore.
+  // other destinations record the same deletion. It only moves if an engine loses data again, or if there is
+  // another deletion after a restore.
   const timesMs = (mightBeRestored ? deletions : sinceRestore).map(({ name }) => timeOfFile(name));
-  const since = toTime(Math.min(...timesMs));
+  const repeatsMs = deletionsByDestination
+    .flatMap(selectRepeatedDeletions)
+    .map(({ name }) => timeOfFile(name));
+  const since = toTime(Math.max(Math.min(...timesMs), ...repeatsMs));
   const mounts = [...new Set(deletions.map(({ mount }) => mount))];
   // Without permission to read `sys/mounts`, only the UUIDs of the secrets engines are known.
   const arePathsKnown = mounts.every((mount) => /^[^-"][^"]*\/$/.test(mount));
   const path =
     arePathsKnown && mounts.length <= MAX_LISTED_NAMES ? mounts.map(toShellWord).join(' ') : 'PATH';
   const texts = describeMassDeletions(deletions);
-  const fact = `mass deletion in Vault: ${texts.join(', ')}`;
+  const repeat = repeatsMs.length > 0 ? `, with another deletion after ${formatTime(new Date(since))}` : '';
+  const fact = `mass deletion in Vault: ${texts.join(', ')}${repeat}`;
   const accept = acceptCommand('mass-deletion', affected, state);
   // Without a snapshot of the recovered secrets, the daemon would not notice if they were deleted again.
   const recover = advise`run ${cli(`recover ${path}`)}, and then ${cli('snapshot')} on the leader`;

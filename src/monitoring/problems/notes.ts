@@ -1,5 +1,6 @@
 import { formatTime } from '../../base/units.ts';
 import { BREAK_WINDOW_MS, describeSign, hasTooManyBreaks, recentBreaks } from '../../catalog/breaks.ts';
+import { findingsOf } from '../../catalog/memory.ts';
 import { lastSnapshot } from '../../cluster/due.ts';
 import { type ClusterState, type DestinationState, latestDrill } from '../../cluster/state/cluster-state.ts';
 import { describePolicy } from '../../configuration/keys/retention.ts';
@@ -24,8 +25,8 @@ function describeLowerRetain({ catalog }: DestinationState, state: ClusterState)
   return `${change}. That applies from ${formatTime(new Date(applies_at))}, or when you run ${command} there`;
 }
 
-function describeLatestBreak({ catalog }: DestinationState, now: Date): string | undefined {
-  const breaks = catalog?.breaks ?? [];
+function describeLatestBreak(destination: DestinationState, now: Date): string | undefined {
+  const { breaks } = findingsOf(destination);
   const latest = recentBreaks(breaks, now).at(-1);
   if (!latest || hasTooManyBreaks(breaks)) return undefined;
   const takenMs = timeOfFile(latest.name);

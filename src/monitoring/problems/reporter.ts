@@ -8,6 +8,7 @@
 // - The standbys only report the problems of the cluster if the leader's daemon seems to have stopped.
 
 import { DAY_MS } from '../../base/units.ts';
+import { findingsOf } from '../../catalog/memory.ts';
 import { isOverdue, lastSnapshot } from '../../cluster/due.ts';
 import type { ClusterState, DestinationState, Time } from '../../cluster/state/cluster-state.ts';
 import type { Problem } from './problem.ts';
@@ -67,8 +68,8 @@ export function isNodeProblem({ destinations }: ClusterState, { topic, destinati
   return affected.length > 0 && affected.every(({ is_per_node }) => is_per_node);
 }
 
-export function hasMassDeletion({ catalog }: DestinationState): boolean {
-  return catalog !== undefined && catalog.losses.length > 0;
+export function hasMassDeletion(destination: DestinationState): boolean {
+  return findingsOf(destination).losses.length > 0;
 }
 
 export function reportsForCluster(state: ClusterState, now: Date): boolean {

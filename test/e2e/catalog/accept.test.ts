@@ -1,6 +1,7 @@
 // Tests `accept`, with which an operator ends an alert about missing snapshots, a mass deletion or a clone.
 
 import { describe, expect, it } from 'vitest';
+import { MINUTE_MS } from '../../../src/base/units.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
@@ -112,7 +113,7 @@ describe('accept', () => {
     );
   });
 
-  it('does not accept a mass deletion with --yes before an alert has named it', async () => {
+  it('does not accept another mass deletion with --yes until its alert has had time to arrive', async () => {
     const laterEngine = await createEngine(vault);
     const { host } = await causeTwoProblems();
     await laterEngine.deleteSecrets();
@@ -123,6 +124,10 @@ describe('accept', () => {
     expect(refused.code).not.toBe(0);
     expect(JSON.stringify(refused)).toContain(laterEngine.path);
     expect(await host.topics()).toContain('mass_deletion');
+
+    host.clock.offsetMs = 5 * MINUTE_MS;
+    await host.accept('mass-deletion');
+    expect(await host.topics()).toEqual(['missing']);
   });
 
   it('does not accept a mass deletion that no snapshot shows yet', async () => {

@@ -59,7 +59,8 @@ async function checkIncident(vault: VaultNode, fault: RequestFault | undefined) 
 
   const outcome = {
     wasInjected:
-      !fault || requests.some(({ label, repetition }) => label === fault.label && repetition === fault.repetition),
+      !fault ||
+      requests.some(({ label, repetition }) => label === fault.label && repetition === fault.repetition),
     hasAlerted: alerts.includes(`mass deletion in Vault: ${engine.path} lost`),
     topics: await host.topics(),
     olderSnapshots: snapshots.slice(0, -2),

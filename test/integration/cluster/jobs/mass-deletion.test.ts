@@ -349,6 +349,18 @@ describe('the last snapshot before a mass deletion', () => {
     expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
   });
 
+  it('is found across a break, which is also reported while the catalog cannot be stored', async () => {
+    const { aws, fixture } = await createHourlyCluster();
+    await takeHourly(fixture, [archiveWith(100)]);
+    refuseCatalogs(aws);
+    addSnapshot(aws, new Date('2026-03-01T12:10:00Z'), { raft_index: 1 });
+    await takeHourly(fixture, [archiveWith(3)]);
+    expect(topicsOf(fixture)).toContain('mass_deletion');
+    expect(buildStatus([fixture.state], fixture.clock.now()).clusters[0]?.notes).toContainEqual(
+      expect.stringContaining('Retention keeps the earlier snapshots'),
+    );
+  });
+
   it('is found in any of several new snapshots, even if the engine was filled again', async () => {
     const { aws, fixture } = await createHourlyCluster();
     await takeHourly(fixture, [archiveWith(100)]);
@@ -363,7 +375,10 @@ describe('the last snapshot before a mass deletion', () => {
     { what: 'one slow deletion', counts: [100, 60, 40, 25, 3], since: '12:00' },
   ])('dates the problem, so that only a new deletion updates the alert: $what', async ({ counts, since }) => {
     const { fixture } = await createHourlyCluster();
-    await takeHourly(fixture, counts.map((count) => archiveWith(count)));
+    await takeHourly(
+      fixture,
+      counts.map((count) => archiveWith(count)),
+    );
     const problems = findProblems(fixture.state, fixture.clock.now());
     expect(problems.map((problem) => problem.since.slice(11, 16))).toEqual([since]);
   });

@@ -3,7 +3,7 @@
 // expected there, and which ones retention must keep.
 
 import { describe, expect, it } from 'vitest';
-import { MINUTE_MS } from '../../../src/base/units.ts';
+import { DAY_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { Bucket, isCatalog, isRead } from '../../support/catalog/bucket.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
@@ -32,6 +32,11 @@ describe('a bucket that fails right after a mass deletion', () => {
 
     expect(await bucket.snapshots()).toEqual([beforeDeletion, latest]);
     expect(stderr).toContain('records_not_compared');
+
+    bucket.refuse = () => undefined;
+    host.clock.offsetMs = 2 * DAY_MS;
+    await host.takeSnapshot();
+    expect(host.alerts).toContain('mass_deletion');
   });
 
   it('gets the alert although it refuses the catalog, until you accept the deletion', async () => {

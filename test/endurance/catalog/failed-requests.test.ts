@@ -15,7 +15,9 @@ import { RequestBreaker, type RequestFault } from './request-breaker.ts';
 
 const s3 = await sharedSeaweedfs();
 
-it('reports a mass deletion and keeps the last good snapshot, whichever request fails', async () => {
+it('reports a mass deletion and keeps the last good snapshot, whichever request fails', {
+  timeout: HOUR_MS / 2,
+}, async () => {
   const vault = await vaultForTest();
   const requests = await checkIncident(vault, undefined);
   expect(requests.map(({ label }) => label)).toEqual(
@@ -57,6 +59,8 @@ async function checkIncident(vault: VaultNode, fault: RequestFault | undefined) 
   await host.takeSnapshot();
   const snapshots = await bucket.snapshots();
 
+  // While the manifest of the last good snapshot is unreadable, the one before it shows the deletion.
+  const pinned = fault?.label.includes('LAST_GOOD') ? [oldest, lastGood] : [lastGood];
   const outcome = {
     wasInjected:
       !fault ||
@@ -67,7 +71,7 @@ async function checkIncident(vault: VaultNode, fault: RequestFault | undefined) 
   };
   expect
     .soft(outcome, JSON.stringify(fault))
-    .toEqual({ wasInjected: true, hasAlerted: true, topics: ['mass_deletion'], olderSnapshots: [lastGood] });
+    .toEqual({ wasInjected: true, hasAlerted: true, topics: ['mass_deletion'], olderSnapshots: pinned });
   await vault.request('DELETE', `sys/mounts/${engine.path}`, undefined, vault.rootToken);
   return requests;
 }

@@ -647,9 +647,9 @@ describe('a missing snapshot', () => {
 
 describe('an update of the catalog', () => {
   it.each([
-    'open',
-    'read',
-  ])('deletes nothing if it fails to %s, and still finds the mass deletion', async (failingStep) => {
+    ['open', ['mass_deletion', 'retention']],
+    ['read', ['retention']],
+  ])('deletes nothing if it fails to %s, and still finds the mass deletion', async (failingStep, topics) => {
     const { aws, leader } = await createCluster(keepLast(1));
     leader.vault.archive = archiveWithSecrets(100);
     await runDaemons([leader], 0.5 * HOUR_MS);
@@ -661,7 +661,7 @@ describe('an update of the catalog', () => {
         throw new SnapshotError('storage_unavailable', 'status 503');
     };
     await runDaemons([leader], 2 * HOUR_MS);
-    expect([snapshotNamesIn(aws).length, topicsOf(leader)]).toEqual([3, ['retention']]);
+    expect([snapshotNamesIn(aws).length, topicsOf(leader)]).toEqual([3, topics]);
 
     aws.step = async () => undefined;
     await runDaemons([leader], 15 * MINUTE_MS);

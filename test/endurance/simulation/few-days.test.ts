@@ -8,7 +8,7 @@ it('protects three nodes through two days of faults, restarts and reloads', asyn
   expect(await simulate({ life: 'faulty', days: 2, seed: 1 })).toEqual([]);
 });
 
-it('sends no alert in four days of ordinary life', async () => {
+it('sends no false alert in four days of ordinary life', async () => {
   const events = [
     '1 preview pr 30 5',
     '1 preview scratch 0 5',
@@ -46,10 +46,10 @@ it('keeps the snapshots from before a bootstrap if they are touched, and a later
   expect(await simulate({ life: 'ordinary', days: 1.6, seed: 1, events })).toEqual([]);
 });
 
-it('reports a clone that is recognized by nothing but the canary, and loses no snapshot to it', async () => {
+it('reports a clone that has the same nodes and a higher raft index, and loses no snapshot to it', async () => {
   // The clone has its own `retain`, which keeps one snapshot.
-  const events = ['6.5 clone same higher 1', '11 accept near 1 missing+mass-deletion'];
-  expect(await simulate({ life: 'faulty', days: 0.6, seed: 4, events })).toEqual([]);
+  const events = ['6.5 clone same higher 1', '15 accept near 1 missing+mass-deletion'];
+  expect(await simulate({ life: 'faulty', days: 0.75, seed: 4, events })).toEqual([]);
 });
 
 it('loses no snapshot to a misconfigured node, or to a typo in "retain" that is corrected', async () => {
@@ -106,9 +106,9 @@ it('reports a clone again if its latest snapshots were not among those that the 
   expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
 });
 
-it('may only record a break if the latest snapshot before it is from an accepted clone', async () => {
-  const events = ['1 configure 4 5 0 near', '8.3 clone other higher', '18.8 intrude near'];
-  expect(await simulate({ life: 'faulty', days: 1.1, seed: 4, events })).toEqual([]);
+it('reports a clone even if the latest snapshot before it is from an accepted clone', async () => {
+  const events = ['1 configure 4 5 0 near', '8.3 clone other higher', '26.8 intrude near'];
+  expect(await simulate({ life: 'faulty', days: 1.45, seed: 4, events })).toEqual([]);
 });
 
 it('may report an overdue snapshot on a host that has not loaded a longer interval yet', async () => {
@@ -119,4 +119,32 @@ it('may report an overdue snapshot on a host that has not loaded a longer interv
 it('measures a slow mass deletion from the time when a clone was accepted', async () => {
   const events = ['2.5 intrude near', '8.4 delete pki-2 70 6', '9 accept near 0 clone'];
   expect(await simulate({ life: 'faulty', days: 1.5, seed: 1, events })).toEqual([]);
+});
+
+it.each([
+  'other lower',
+  'moved higher',
+  'same lower',
+  'same higher',
+])('reports an hourly clone (%s) without a canary, and loses no snapshot to it', async (clone) => {
+  const events = ['0.1 configure 1 3 0 near', '0.6 prune near', `7.5 clone ${clone} 1`];
+  expect(await simulate({ life: 'faulty', days: 0.56, seed: 1, events })).toEqual([]);
+});
+
+it.each([
+  { days: 0.8, events: ['1 bootstrap same', '2 bootstrap new'] },
+  { days: 4.8, events: ['0.5 configure 4 3 0 near', '1 refresh rebuild 4'] },
+])('reports the lost data, but no clone, after $events', async ({ days, events }) => {
+  expect(await simulate({ life: 'ordinary', days, seed: 4, events })).toEqual([]);
+});
+
+it("pins the cluster's own snapshot if a clone has stored the last ones before a mass deletion", async () => {
+  const events = [
+    '0.1 configure 4 3 0 near',
+    '0.6 prune near',
+    '4.5 intrude near',
+    '5 delete kv-1 100 0',
+    '12.5 accept near 0 clone',
+  ];
+  expect(await simulate({ life: 'faulty', days: 1.8, seed: 4, events })).toEqual([]);
 });

@@ -24,7 +24,7 @@ const RUNS = SIM_DAYS ? [{ days: Number(SIM_DAYS), seed: SEED }] : DEFAULT_RUNS;
 
 const LIVES = [
   { life: 'faulty', name: 'protects three nodes through faults, restarts and reloads' },
-  { life: 'ordinary', name: 'sends no alert in ordinary life' },
+  { life: 'ordinary', name: 'sends no false alert in ordinary life' },
 ] as const;
 
 for (const { days, seed } of RUNS)

@@ -3,7 +3,7 @@
 import { DAY_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/snapshot/manifest.ts';
 import type { SimulatedHost } from '../model/host.ts';
-import { catalogIn, type SimulatedCluster } from '../model/simulated-cluster.ts';
+import type { SimulatedCluster } from '../model/simulated-cluster.ts';
 
 /** Smaller secrets engines are ignored. */
 const MIN_RECORDS = 20;
@@ -49,11 +49,8 @@ export class Deletions {
     // daemon only has to compare the predecessor.
     const cloneAcceptedMs = this.#cluster.acceptedClones.get(subject)?.atMs ?? 0;
     const sinceRecord = sinceRestore.filter(({ name }) => name >= (lastRestore?.recordName ?? ''));
-    // Nothing is compared across a break in the history.
-    const isBeforeBreak = ({ name }: Manifest) =>
-      catalogIn(objects)?.breaks.some((later) => later.name > name);
     const mustCompare = isRecord
-      ? source.filter((manifest) => !isBeforeBreak(manifest))
+      ? source
       : sinceRecord
           // Nobody can know whether a deletion was before or after `accept`.
           .filter((manifest) => isLater(manifest, acceptedMs))

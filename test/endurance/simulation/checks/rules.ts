@@ -1,6 +1,6 @@
 // Checks the documented guarantees for snapshots, retention and verifications. `Rules` observes all
-// daemons, and passes on what they do to the other checks in this folder: alerts.ts, breaks.ts, deletions.ts
-// and schedule.ts. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
+// daemons, and passes on what they do to the other checks in this folder: alerts.ts, breaks.ts, deletions.ts,
+// rebuilds.ts and schedule.ts. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
 
 import { DAY_MS, HOUR_MS, MINUTE_MS, WEEK_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/snapshot/manifest.ts';
@@ -18,6 +18,7 @@ import { hoursAt, STEP_MS } from '../model/time.ts';
 import { Alerts } from './alerts.ts';
 import { Breaks } from './breaks.ts';
 import { Deletions } from './deletions.ts';
+import { Rebuilds } from './rebuilds.ts';
 import { Schedule } from './schedule.ts';
 
 /** The interval of verifications. */
@@ -28,6 +29,7 @@ export class Rules implements Observer {
   readonly #alerts: Alerts;
   readonly #deletions: Deletions;
   readonly #breaks: Breaks;
+  readonly #rebuilds: Rebuilds;
   readonly #schedule: Schedule;
   readonly #verifiedMs = new Map<string, number>();
   /** When each bucket was first configured, by its location. */
@@ -42,25 +44,20 @@ export class Rules implements Observer {
     this.#alerts = new Alerts(cluster);
     this.#deletions = new Deletions(cluster);
     this.#breaks = new Breaks(cluster);
+    this.#rebuilds = new Rebuilds(cluster);
     this.#schedule = new Schedule(cluster);
     this.#isVerbose = isVerbose;
   }
 
   onLine(host: SimulatedHost, line: SimulatedLogLine): void {
     if (this.#isVerbose) this.#cluster.note(`    ${host.name} ${JSON.stringify(line)}`);
-    if (!this.#cluster.shape.isOrdinary) this.#alerts.onLine(host, line);
-    else if (line.event === 'problem' && !this.#isExpected(line))
-      this.#cluster.violate(`${host.name} sends an alert in ordinary life: ${line.message}`);
+    if (this.#cluster.shape.isOrdinary) this.#rebuilds.onLine(host, line);
+    else this.#alerts.onLine(host, line);
     // If a schema rejected what the daemon has saved, the node would forget its snapshots and alerts.
     if (line.event === 'state_not_loaded')
       this.#cluster.violate(`${host.name} cannot load its own state: ${line.error}`);
     if (line.event === 'snapshot_verified' && !host.isWatcher)
       this.#verifiedMs.set(host.subjectOf(line.destination ?? ''), Date.now());
-  }
-
-  /** Whether an ordinary event is documented to cause this alert. A host takes a while to notice its end. */
-  #isExpected({ topic, destination }: SimulatedLogLine): boolean {
-    return this.#cluster.faultsWithin(3 * STEP_MS, `${topic} ${destination}`).length > 0;
   }
 
   onSnapshot(host: SimulatedHost, destination: string, manifest: Manifest): void {
@@ -70,12 +67,15 @@ export class Rules implements Observer {
     }
     host.expectedAt(destination);
     if (manifest.reason.endsWith('a restore')) this.#onRestoreSnapshot(host.subjectOf(destination), manifest);
-    // The documentation says: "If another host has caused a break since the leader's last upload, it takes a
-    // snapshot."
-    if (!this.#breaks.hasBreakSinceUpload(host, destination))
-      this.#schedule.onSnapshot(host, destination, manifest);
+    this.#schedule.onSnapshot(host, destination, manifest);
     this.#breaks.onSnapshot(host, destination, manifest);
-    if (!this.#cluster.shape.isOrdinary) this.#deletions.onSnapshot(host, destination, manifest);
+    if (!this.#cluster.shape.isOrdinary) {
+      this.#deletions.onSnapshot(host, destination, manifest);
+      return;
+    }
+    this.#rebuilds.onSnapshot(host, destination, manifest);
+    if (this.#breaks.isFrequentBreak(host, destination, manifest.name))
+      this.#rebuilds.onFrequentBreaks(host, destination);
   }
 
   /** The snapshots that `restore` takes must stay for a week, and so must its source. */
@@ -141,6 +141,7 @@ export class Rules implements Observer {
     }
 
     this.#alerts.check();
+    this.#rebuilds.check();
     for (const node of hosts.filter(({ isRunning, isWatcher }) => isRunning && !isWatcher)) {
       this.#checkSpools(node);
       this.#checkMissing(node, 'disk');

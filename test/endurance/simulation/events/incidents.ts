@@ -18,7 +18,7 @@ import {
   simulatedSnapshotsIn,
 } from '../model/simulated-cluster.ts';
 
-/** Deletes records in Vault, in steps of half an hour. */
+/** Deletes records in Vault, in steps of half an hour. The canary goes with the last record of `kv-1`. */
 export async function deleteRecords(
   engine: string,
   percent: number,
@@ -31,45 +31,31 @@ export async function deleteRecords(
   for (let step = 1; step <= steps && contents.restoredAt === restoredAt; step++) {
     const left = Math.round(records[engine]! * (1 - (percent * step) / steps / 100));
     contents.records = { ...records, [engine]: left };
+    if (engine === 'kv-1' && left === 0) contents.secrets = new Map();
     await pause(HOUR_MS / 2, NEVER_ABORTED);
   }
 }
 
-const CLONE_NODES = ['clone-0', 'clone-1'];
+const CLONE_NODES = ['clone-0', 'clone-1', 'clone-2'];
 
-/** Stores one snapshot each in the name of two clones. */
+/** Stores one snapshot each in the name of three clones. The cluster's next snapshot is the fourth break. */
 export async function storeCloneSnapshots(destination: string, cluster: SimulatedCluster): Promise<void> {
   const { leaderHost: host } = cluster;
   const [latest] = host.snapshotsAt(destination);
   if (!latest || !host.hasRunUndisturbed(HOUR_MS, destination)) return;
   const objects = host.objectsAt(destination);
-  // If an operator has accepted a clone without taking a snapshot first, that clone's history is the current one.
-  // The original's next snapshot is then only a break, because no recorded history returns.
-  const previous = simulatedSnapshotsIn(objects)[0]!;
-  const followsAcceptedClone =
-    !previous.isOurs && previous.name === cluster.acceptedClones.get(host.subjectOf(destination))?.latestName;
   const names: string[] = [];
   for (const node of CLONE_NODES) {
     const raft_servers = [{ id: node, voter: true }];
     names.push(storeCopy(objects, latest.name, { reason: 'schedule', node, raft_servers }));
     await pause(1_000, NEVER_ABORTED);
   }
-  const storedMs = Date.now();
-  // A clone shows when the original continues its own history after the clone's snapshots. A restore rolls
-  // back the sequence numbers that prove this. A real clone would show at its next snapshot, but these two
-  // store no more.
-  const isHiddenByRestore = () => {
-    const next = host.snapshotsAt(destination).findLast(({ takenMs }) => takenMs > storedMs);
-    const untilMs = next?.takenMs ?? Date.now();
-    return cluster.contents.replacedMs.some((ms) => ms >= latest.takenMs && ms <= untilMs);
-  };
   // `accept` only applies to the snapshots that it has listed, which are those in the catalog.
   const wasAccepted = () => {
     const { latestName = '' } = cluster.acceptedClones.get(host.subjectOf(destination)) ?? {};
     return names.some((name) => name <= latestName);
   };
-  const isHidden = () => followsAcceptedClone || isHiddenByRestore() || wasAccepted();
-  await expectAlert('clone', host, destination, cluster, isHidden);
+  await expectAlert('clone', host, destination, cluster, wasAccepted);
 }
 
 /**
@@ -83,12 +69,10 @@ export async function runClone(
   [nodes, index, last]: readonly string[],
   cluster: SimulatedCluster,
 ): Promise<void> {
-  const { leaderHost, contents, settings, shape } = cluster;
+  const { leaderHost, contents, settings } = cluster;
   const buckets = settings.buckets.map(({ name }) => name);
-  // Only a canary shows a clone that has nothing else of its own.
-  const isRecognizable = shape.hasCanary || nodes !== 'same' || index === 'lower';
   const [latest] = leaderHost.snapshotsAt('near');
-  if (!latest || !isRecognizable || !leaderHost.hasRunUndisturbed(HOUR_MS, ...buckets)) return;
+  if (!latest || !leaderHost.hasRunUndisturbed(HOUR_MS, ...buckets)) return;
 
   const { raft_index } = manifestIn(leaderHost.objectsAt('near'), latest.name);
   const cloned = new VaultContents();
@@ -109,7 +93,8 @@ export async function runClone(
     await pause(MINUTE_MS, NEVER_ABORTED);
     await host.call('snapshot');
   }
-  await pause(2 * cluster.intervalMs(), NEVER_ABORTED);
+  // Each interval adds at least one break.
+  await pause(4 * cluster.intervalMs(), NEVER_ABORTED);
   await host.stop();
   cluster.hasClone = false;
   for (const bucket of buckets) cluster.break(`clone ${bucket}`, 'certain', Number.POSITIVE_INFINITY);
@@ -167,18 +152,25 @@ export async function accept(
   const nodes = cluster.hosts.slice(0, NODE_COUNT);
   const callers = destination === 'disk' ? nodes : [nodes[hostIndex]!];
   if (!callers.every((host) => host.hasRunUndisturbed(HOUR_MS / 2, destination))) return;
-  for (const host of callers) {
-    const subject = host.subjectOf(destination);
-    host.expectedAt(destination);
-    const catalog = catalogIn(host.objectsAt(destination));
-    if (what === 'missing') acceptMissing(subject, cluster);
-    // Where the catalog has nothing to accept yet, the command changes nothing.
-    if (what === 'mass-deletion' && catalog?.losses.length) acceptMassDeletion(subject, catalog, cluster);
-    if (what === 'clone' && catalog?.breaks.length)
-      acceptClone(subject, host.objectsAt(destination), catalog, cluster);
-    const error = await host.call(`accept?what=${what}&destination=${destination}&confirm=all`);
-    if (error) cluster.violate(`${host.name} does not accept ${what} at ${destination}: ${error}`);
-  }
+  for (const host of callers) await acceptOn(host, what, destination, cluster);
+}
+
+export async function acceptOn(
+  host: SimulatedHost,
+  what: string,
+  destination: string,
+  cluster: SimulatedCluster,
+): Promise<void> {
+  const subject = host.subjectOf(destination);
+  host.expectedAt(destination);
+  const catalog = catalogIn(host.objectsAt(destination));
+  if (what === 'missing') acceptMissing(subject, cluster);
+  // Where the catalog has nothing to accept yet, the command changes nothing.
+  if (what === 'mass-deletion' && catalog?.losses.length) acceptMassDeletion(subject, catalog, cluster);
+  if (what === 'clone' && catalog?.breaks.length)
+    acceptClone(subject, host.objectsAt(destination), catalog, cluster);
+  const error = await host.call(`accept?what=${what}&destination=${destination}&confirm=all`);
+  if (error) cluster.violate(`${host.name} does not accept ${what} at ${destination}: ${error}`);
 }
 
 function acceptMissing(subject: string, cluster: SimulatedCluster): void {

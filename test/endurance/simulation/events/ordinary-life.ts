@@ -1,15 +1,14 @@
-// What operators, their tools and their users do in normal operation. None of it may cause an alert.
+// What operators, their tools and their users do in normal operation. None of it may cause an alert, except
+// as checks/rebuilds.ts describes.
 
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { SeededRandom } from '../../../support/helpers/seeded-random.ts';
-import { ROLLBACK_WINDOW_MS } from '../checks/breaks.ts';
 import type { SnapshotData } from '../model/contents.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { Machine, SimulatedHost } from '../model/host.ts';
 import {
-  catalogIn,
   manifestIn,
   NODE_COUNT,
   type SimulatedBucket,
@@ -19,7 +18,6 @@ import {
 import { STEP_MS } from '../model/time.ts';
 import { Cleanup } from './cleanup.ts';
 import { changeLeader, prune, reload } from './events.ts';
-import { accept } from './incidents.ts';
 import { restore } from './restores.ts';
 import { expireTokens, importData, lowerMaxVersions, runPreview } from './users.ts';
 
@@ -181,19 +179,10 @@ export class OrdinaryLife {
     if (hours === 0) return;
     await pause(hours * HOUR_MS, NEVER_ABORTED);
     this.#cluster.note('the former nodes return');
-    // The documentation says: "One cluster can look like two if you go back to its former nodes within two
-    // days. Then just run `vault-snapshotd accept clone`."
-    const buckets = this.#cluster.settings.buckets.map(({ name }) => name);
-    for (const bucket of buckets) this.#cluster.break(`clone ${bucket}`, 'possible', 2 * HOUR_MS);
     await this.#rebuild(former);
     this.#cluster.contents.nodes = nodes;
     await pause(5 * MINUTE_MS, NEVER_ABORTED);
     await this.#takeSnapshot();
-    await pause(HOUR_MS / 2, NEVER_ABORTED);
-    for (const bucket of buckets) {
-      const { breaks = [] } = catalogIn(this.#cluster.leaderHost.objectsAt(bucket)) ?? {};
-      if (breaks.some(({ shows_clone }) => shows_clone)) await accept('clone', bucket, 0, this.#cluster);
-    }
   }
 
   /** Restores a snapshot from before an import, so that a secrets engine disappears. */
@@ -232,37 +221,23 @@ export class OrdinaryLife {
     // The raft index of the new cluster must still be lower at its first snapshot, or nothing shows the
     // break.
     await pause(2 * cluster.intervalMs() + HOUR_MS, NEVER_ABORTED);
-    await this.#waitAfterRollback();
     cluster.note('the bootstrap begins');
     if (hasNewNodes) await this.#rebuild();
     contents.replace(contents.dataAt(index), index + 1);
   }
 
-  /** Waits until the last rollback is long enough ago, so that the next one cannot look like a clone. */
-  async #waitAfterRollback(): Promise<void> {
-    const lastMs = this.#cluster.contents.replacedMs.at(-1) ?? 0;
-    await pauseUntil(lastMs + ROLLBACK_WINDOW_MS);
-  }
-
   /** Each night, a staging cluster loses the data that tests have added during the day. */
   async #refreshNightly(source: string, nights: number): Promise<void> {
-    const { contents, shape } = this.#cluster;
-    // Without a canary, nothing shows that a cluster with the same nodes and a higher raft index was
-    // refreshed.
-    if (this.#isRefreshing || (source === 'production' && !shape.hasCanary)) return;
+    const { contents } = this.#cluster;
+    if (this.#isRefreshing) return;
     this.#isRefreshing = true;
     const { records, engines, index } = contents;
-    const data: SnapshotData = {
-      records,
-      engines,
-      secrets: source === 'image' ? new Map() : PRODUCTION_SECRETS,
-    };
+    const data: SnapshotData = { records, engines, secrets: new Map() };
     await pause(DAY_MS / 2, NEVER_ABORTED);
     for (let night = 0; night < nights; night++) {
       importData(contents, `tests-${++this.#serial}`);
       await pause(DAY_MS, NEVER_ABORTED);
       this.#enqueue('the nightly refresh begins', async () => {
-        await this.#waitAfterRollback();
         if (source === 'rebuild') await this.#rebuild();
         // Production is busier than staging, but an image stays the same.
         contents.replace(data, source === 'image' ? index : contents.index + 1_000);
@@ -300,13 +275,6 @@ export class OrdinaryLife {
     await pause(HOUR_MS, NEVER_ABORTED);
     former.clear();
   }
-}
-
-/** The secrets in a copy of production. Its daemon has the same canary, but other destinations. */
-const PRODUCTION_SECRETS: SnapshotData['secrets'] = new Map([['canary-sequence', { production: 5_000 }]]);
-
-async function pauseUntil(timeMs: number): Promise<void> {
-  if (timeMs > Date.now()) await pause(timeMs - Date.now(), NEVER_ABORTED);
 }
 
 /** Updates the modification time of all files whose key has this suffix. */

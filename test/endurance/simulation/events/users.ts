@@ -33,7 +33,7 @@ export async function lowerMaxVersions(contents: VaultContents): Promise<void> {
   contents.enable('apps', kvEngine('apps', 12, 1));
 }
 
-/** Adds a secrets engine whose loss would be a mass deletion, if the cluster had not been replaced. */
+/** Adds a secrets engine whose loss is a mass deletion, unless `restore` has removed it. */
 export function importData(contents: VaultContents, name: string): void {
   contents.enable(name, kvEngine(name, 15, 1));
 }

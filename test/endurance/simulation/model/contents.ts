@@ -42,8 +42,6 @@ export class VaultContents {
   /** The raft index of the last restore. Only later snapshots have the present state. */
   restoredAt = 0;
   lastRestore: Restore | undefined;
-  /** When the data was replaced, by any means. */
-  readonly replacedMs: number[] = [];
   #indexOffset = 40 - START_MS;
   /** The data in each snapshot, by its raft index. */
   readonly #taken = new Map<number, SnapshotData>();
@@ -106,6 +104,5 @@ export class VaultContents {
   replace(data: SnapshotData, index: number): void {
     Object.assign(this, data);
     this.#indexOffset = index - Date.now();
-    this.replacedMs.push(Date.now());
   }
 }

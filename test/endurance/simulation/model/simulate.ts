@@ -21,7 +21,7 @@ import { passTime, repeatEvery, START_MS, startTime } from './time.ts';
 export interface Simulation {
   /**
    * `faulty`: things break, and each alert must be right. `ordinary`: nothing breaks, and any alert is a
-   * violation.
+   * violation, except those in checks/rebuilds.ts.
    */
   readonly life: 'faulty' | 'ordinary';
   readonly days: number;

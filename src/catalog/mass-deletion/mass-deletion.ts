@@ -12,6 +12,8 @@ import {
 } from '../../snapshot/stored-snapshot.ts';
 import { readManifest, type SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { UNUSABLE_FILE_CODES } from '../../storage/snapshots/signed-files.ts';
+import { continues } from '../breaks.ts';
+import { mergeMassDeletions } from '../catalog.ts';
 import { findMassDeletions, type MassDeletion } from './compare-counts.ts';
 
 export interface ComparisonRules {
@@ -73,7 +75,9 @@ export async function checkForMassDeletion(
   // the last snapshot that was already checked. Otherwise, a deletion during an outage of more than a day
   // would go unnoticed.
   const lastChecked = earlier.find(({ name }) => !isNew(name)) ?? previous;
-  const selected = new Set([previous, lastChecked, ...sampleOfPastDay(earlier, rules)]);
+  const ownHistory = selectOwnHistory(latest, earlier);
+  const lastOwn = sampleOfPastDay(ownHistory, rules).slice(0, 1);
+  const selected = new Set([previous, lastChecked, ...lastOwn, ...sampleOfPastDay(earlier, rules)]);
   const compared = earlier.filter((snapshot) => selected.has(snapshot));
 
   const read = async ({ name }: StoredSnapshot) => {
@@ -88,11 +92,25 @@ export async function checkForMassDeletion(
   const [current, ...earlierManifests] = await inParallel([latest, ...compared], read, signal);
   const manifests = earlierManifests.filter((manifest) => manifest !== undefined);
   const isComplete = current !== undefined && manifests.some(({ name }) => name === lastChecked.name);
+  // The last snapshot that had the data can be a clone's, so the cluster's own last one is pinned, too.
+  const ownManifests = manifests.filter(({ name }) => ownHistory.some((own) => own.name === name));
+  const compareWith = (group: typeof manifests) =>
+    current ? findMassDeletions(group, current, ignoredEngines) : [];
   return {
-    deletions: current ? findMassDeletions(manifests, current, ignoredEngines) : [],
+    deletions: mergeMassDeletions(compareWith(manifests), compareWith(ownManifests)),
     paths: new Map(Object.entries(current?.mounts ?? {})),
     notCompared: isComplete ? undefined : lastChecked.name,
   };
+}
+
+/** Selects the earlier snapshots whose history the latest snapshot continues. */
+function selectOwnHistory(
+  latest: StoredSnapshot,
+  earlier: readonly StoredSnapshot[],
+): readonly StoredSnapshot[] {
+  return earlier.filter(
+    ({ manifest }) => manifest && latest.manifest && continues(latest.manifest, manifest),
+  );
 }
 
 const LATEST_SAMPLE_COUNT = 4;

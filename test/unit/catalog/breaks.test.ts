@@ -9,7 +9,7 @@ import {
   type HistoryBreak,
   hasTooManyBreaks,
 } from '../../../src/catalog/breaks.ts';
-import { type StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
+import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
 import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
 
 const START_MS = Date.UTC(2026, 2, 1);
@@ -164,5 +164,18 @@ describe('the alert about a clone', () => {
   it('stays after the clone has stopped', () => {
     const history = hourly(...Array.from('axaxa', (nodes) => ({ index: 10, nodes })));
     expect(hasTooManyBreaks(replayHistory([...history, { hour: 500, index: 20 }]).breaks)).toBe(true);
+  });
+});
+
+describe('a clone with the same nodes and the same schedule', () => {
+  it.each([
+    ['the uploads overlap', 0.02],
+    ['its snapshots become visible first', 0],
+  ])('is reported if %s', (_, uploadHours) => {
+    const history = repeat(6, (hour) => [
+      { hour: hour + 0.01, index: 10 + hour, storedHour: hour + 0.01 + uploadHours },
+      { hour, index: 100 + hour, storedHour: hour + uploadHours },
+    ]);
+    expect(replayHistory(history).alertHour).toBeLessThan(5);
   });
 });

@@ -12,6 +12,7 @@ import {
 } from '../../snapshot/stored-snapshot.ts';
 import { readManifest, type SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { UNUSABLE_FILE_CODES } from '../../storage/snapshots/signed-files.ts';
+import { continues } from '../breaks.ts';
 import { findMassDeletions, type MassDeletion } from './compare-counts.ts';
 
 export interface ComparisonRules {
@@ -80,7 +81,18 @@ export async function checkForMassDeletion(
   const unchecked = thinOut(earlier.slice(0, earlier.indexOf(lastChecked)));
   const retried = thinOut(earlier.filter(({ name }) => pending.has(name)));
   const required = new Set([previous, lastChecked]);
-  const selected = new Set([...required, ...unchecked, ...retried, ...sampleOfPastDay(earlier, rules)]);
+  // The last snapshot that had the data can be a clone's, so the cluster's own last one has to be pinned, too.
+  const own = earlier.filter(
+    ({ manifest }) => manifest && latest.manifest && continues(latest.manifest, manifest),
+  );
+  const lastOwn = sampleOfPastDay(own, rules).slice(0, 1);
+  const selected = new Set([
+    ...required,
+    ...unchecked,
+    ...retried,
+    ...lastOwn,
+    ...sampleOfPastDay(earlier, rules),
+  ]);
 
   const read = async ({ name }: StoredSnapshot) => {
     const file = await ignoreCodes(
@@ -105,6 +117,8 @@ export async function checkForMassDeletion(
   );
 
   const [current] = results;
+  const ownManifests = manifests.filter(({ name }) => own.some((snapshot) => snapshot.name === name));
+  if (current) deletions.push(...findMassDeletions(ownManifests, current, ignoredEngines));
   const compared = current ? manifests.slice(1).map(({ name }) => name) : [];
   return {
     deletions: deletions.map((deletion) => ({ ...deletion, found_at: now.toISOString() })),

@@ -48,8 +48,8 @@ it('keeps the snapshots from before a bootstrap if they are touched, and a later
 
 it('reports a clone that has the same nodes and a higher raft index', async () => {
   // The clone has its own `retain`, which keeps one snapshot.
-  const events = ['6.5 clone same higher 1', '15 accept near 1 missing+mass-deletion'];
-  expect(await simulate({ life: 'faulty', days: 0.75, seed: 4, events })).toEqual([]);
+  const events = ['6.5 clone same higher 1', '17 accept near 1 missing+mass-deletion'];
+  expect(await simulate({ life: 'faulty', days: 0.85, seed: 4, events })).toEqual([]);
 });
 
 it('loses no snapshot to a misconfigured node, or to a typo in "retain" that is corrected', async () => {

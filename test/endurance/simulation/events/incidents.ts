@@ -80,7 +80,7 @@ export async function runClone(
   if (nodes === 'other') cloned.nodes = ['clone'];
   if (nodes === 'moved') cloned.domain = 'staging';
   // Such a clone continues the original's history, so its snapshots count toward `retain` until the original's
-  // next snapshot. docs/security.md names that limit. It must still be reported.
+  // next snapshot. docs/security.md names that limit. So it only follows the schedule, and must be reported.
   const beginsWithoutBreak = nodes === 'same' && index === 'higher';
   for (const bucket of buckets) {
     for (const name of beginsWithoutBreak ? [] : keptBy(settings, bucket, leaderHost.snapshotsAt(bucket)))
@@ -92,12 +92,13 @@ export async function runClone(
   if (last) host.wrongRetain = { last: Number(last), daily: 0 };
   cluster.hasClone = true;
   host.start();
-  for (let run = 0; run <= settings.last; run++) {
+  const extraRuns = beginsWithoutBreak ? 0 : settings.last + 1;
+  for (let run = 0; run < extraRuns; run++) {
     await pause(MINUTE_MS, NEVER_ABORTED);
     await host.call('snapshot');
   }
   // Each interval adds at least one break.
-  await pause(4 * cluster.intervalMs(), NEVER_ABORTED);
+  await pause((beginsWithoutBreak ? 5 : 4) * cluster.intervalMs(), NEVER_ABORTED);
   await host.stop();
   cluster.hasClone = false;
   for (const bucket of buckets) cluster.break(`clone ${bucket}`, 'certain', Number.POSITIVE_INFINITY);

@@ -81,16 +81,16 @@ export async function checkForMassDeletion(
   const unchecked = thinOut(earlier.slice(0, earlier.indexOf(lastChecked)));
   const retried = thinOut(earlier.filter(({ name }) => pending.has(name)));
   const required = new Set([previous, lastChecked]);
-  // The last snapshot that had the data can be a clone's, so the cluster's own last one has to be pinned, too.
-  const own = earlier.filter(
+  // The last snapshot that had the data can be a clone's, so the last one of the same history is pinned, too.
+  const sameHistory = earlier.filter(
     ({ manifest }) => manifest && latest.manifest && continues(latest.manifest, manifest),
   );
-  const lastOwn = sampleOfPastDay(own, rules).slice(0, 1);
+  const lastOfSameHistory = sampleOfPastDay(sameHistory, rules).slice(0, 1);
   const selected = new Set([
     ...required,
     ...unchecked,
     ...retried,
-    ...lastOwn,
+    ...lastOfSameHistory,
     ...sampleOfPastDay(earlier, rules),
   ]);
 
@@ -117,8 +117,10 @@ export async function checkForMassDeletion(
   );
 
   const [current] = results;
-  const ownManifests = manifests.filter(({ name }) => own.some((snapshot) => snapshot.name === name));
-  if (current) deletions.push(...findMassDeletions(ownManifests, current, ignoredEngines));
+  const ofSameHistory = manifests.filter(({ name }) =>
+    sameHistory.some((snapshot) => snapshot.name === name),
+  );
+  if (current) deletions.push(...findMassDeletions(ofSameHistory, current, ignoredEngines));
   const compared = current ? manifests.slice(1).map(({ name }) => name) : [];
   return {
     deletions: deletions.map((deletion) => ({ ...deletion, found_at: now.toISOString() })),

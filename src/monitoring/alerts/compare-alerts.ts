@@ -9,6 +9,7 @@ import * as v from 'valibot';
 import { DateString, type Parsed } from '../../base/schema.ts';
 import { DAY_MS } from '../../base/units.ts';
 import type { ClusterState, DestinationState, JobState } from '../../cluster/state/cluster-state.ts';
+import { isDamage } from '../../storage/snapshots/markers.ts';
 import { visibleDestinations } from '../problems/reporter.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 import { type ClusterAlerts, localKeyOf } from './cluster-alerts.ts';
@@ -186,8 +187,10 @@ function resolvedIf(isProven: boolean): AlertOutcome {
   return isProven ? 'resolved' : 'still open';
 }
 
+/** Finding a damaged snapshot does not count, because that has its own alert. */
 function hasFailure(job: JobState | undefined, destination = ''): boolean {
-  return (job?.failure ?? job?.errors[destination]) !== undefined;
+  const failure = job?.failure ?? job?.errors[destination];
+  return failure !== undefined && !isDamage(failure);
 }
 
 /** A per-node destination needs no `listed_at`, because it never gets one if it is write-only. */

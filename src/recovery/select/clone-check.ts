@@ -30,6 +30,8 @@ export async function confirmNotFromClone(
   const { listed, seesAllSnapshots } = timeline;
   // The operator has already chosen or confirmed this snapshot.
   if (request.snapshot || snapshot.doubt) return;
+  // The running cluster names this snapshot as its own.
+  if (snapshot.name === timeline.announcedName) return;
   const sign = findSignOfClone(snapshot.name, listed, await readLivePosition(recovery, snapshot, timeline));
   if (sign === undefined) return;
   const usesData = request.purpose === 'use data' || request.purpose === 'pod bootstrap';
@@ -56,11 +58,9 @@ export function findSignOfClone(
   );
 
   if (live && continues(live, manifest)) {
-    // A clone with the same nodes can be behind the running cluster. But then it is also behind the cluster's
-    // earlier snapshots.
-    const earlier = breaks.map(({ previous }) => previous).filter((previous) => previous.name < name);
-    if (earlier.every((previous) => continues(manifest, previous) || !continues(live, previous)))
-      return undefined;
+    // With the same nodes, the running cluster can have overtaken both sides of a break, and so proves nothing.
+    const isAmbiguous = breaks.some((later) => continues(live, later) && continues(live, later.previous));
+    if (!isAmbiguous) return undefined;
   }
 
   const addSnapshot = (chosen: string) =>
@@ -103,7 +103,7 @@ async function readLivePosition(
     server.run(api.leader(), signal),
   ]);
   if (cluster_id !== manifest?.cluster_id || raft_applied_index === undefined) return undefined;
-  // The canary names a snapshot that is certain to be the cluster's own, and so shows its term and its nodes.
+  // The canary names a snapshot from the cluster's own history, which shows its term and its nodes.
   const own = listed.find(({ name }) => name === announcedName)?.manifest;
   return {
     raft_index: raft_applied_index,

@@ -34,12 +34,12 @@ it.each([
   { what: 'a bootstrap onto other nodes', history: 'b50 a51 a55', doubtful: ['b50'] },
   { what: 'a clone with other nodes', history: 'a50 x51 x52 a55', doubtful: ['x51', 'x52'] },
   {
-    what: 'a clone with the same nodes that is behind',
+    what: 'a clone with the same nodes that it has overtaken',
     history: 'a50 a10 a55 a11',
-    doubtful: ['a10', 'a11'],
+    doubtful: ['a50', 'a10', 'a55', 'a11'],
   },
   { what: 'a clone with the same nodes that is ahead', history: 'a50 a90', doubtful: ['a90'] },
-])('only doubts what the running cluster does not continue after $what', ({ history, doubtful }) => {
+])('doubts $doubtful after $what', ({ history, doubtful }) => {
   const labels = history.split(' ');
   const snapshots = labels.map((label, hour) => snapshotFrom(label[0]!, hour, Number(label.slice(1))));
   const live = { raft_index: 60, raft_nodes: ['a'], raft_addresses: [] };

@@ -1,5 +1,5 @@
-# Creates a bucket, an IAM role for the Vault hosts on EC2, and the daemon's policy and AppRole in Vault. The bucket
-# keeps each snapshot for 14 days, even if an attacker with the daemon's role deletes it.
+# Creates a bucket, lets the IAM role of your Vault hosts use it, and creates the daemon's policy and AppRole in Vault.
+# The bucket keeps each snapshot for 14 days, even if an attacker with that role deletes it.
 # Change the values in "locals". This file also works with Terraform.
 terraform {
   required_providers {
@@ -14,6 +14,8 @@ locals {
   region = "eu-central-1"
   # The daemon's "retain" must keep snapshots at least this long.
   lock_days = 14
+  # The name of the IAM role that your Vault hosts already have. If they have none, create and attach one first.
+  vault_host_role = "vault-server"
 
   # docs/policies/s3-daemon.json
   permissions = {
@@ -128,23 +130,11 @@ resource "aws_s3_bucket_public_access_block" "snapshots" {
   restrict_public_buckets = true
 }
 
-# Attach this instance profile to the Vault hosts, so that the daemon needs no access key.
-resource "aws_iam_instance_profile" "snapshots" {
-  name = aws_iam_role.snapshots.name
-  role = aws_iam_role.snapshots.name
-}
-
-resource "aws_iam_role" "snapshots" {
-  name = "vault-snapshotd"
-  assume_role_policy = jsonencode({
-    Version   = "2012-10-17"
-    Statement = [{ Effect = "Allow", Action = "sts:AssumeRole", Principal = { Service = "ec2.amazonaws.com" } }]
-  })
-}
-
+# This adds a policy to the existing role. Do not give the daemon its own instance profile: an EC2 instance has only
+# one, so Vault would lose the role that it needs for auto-unseal.
 resource "aws_iam_role_policy" "snapshots" {
-  name   = "snapshots"
-  role   = aws_iam_role.snapshots.id
+  name   = "vault-snapshotd"
+  role   = local.vault_host_role
   policy = jsonencode(local.permissions)
 }
 

@@ -29,6 +29,8 @@ export interface Safeguard {
   /** How long a lock lasts. A lock has either this duration or the fixed date `endsAt`. */
   readonly durationMs?: number | undefined;
   readonly endsAt?: string | undefined;
+  /** A weakness of this setting that `check` does not test, with its fix. `check` prints it as a note. */
+  readonly caveat?: string | undefined;
 }
 
 export function isLockOrHold({ type }: Safeguard): boolean {

@@ -24,6 +24,8 @@ import { forEachDestination, type Job, type Task } from './job.ts';
 
 /** The share of the older snapshots that each run reads. */
 const DEFAULT_SAMPLE_SHARE = 0.1;
+/** The sample has a limit, so that the cost of downloads does not grow with the number of snapshots. */
+const MAX_SAMPLE_SIZE = 3;
 
 /**
  * Verifies stored snapshots on a schedule. Each run reads the latest snapshot at each destination, and a
@@ -82,9 +84,15 @@ function chooseSample(
   const failedAt = errors[destination]?.since;
   const hasNewerSnapshot = failedAt !== undefined && last !== undefined && last.from > failedAt;
   const formerLatest = hasNewerSnapshot ? older.find(({ stored_at }) => stored_at <= failedAt) : undefined;
-  return older.filter(
-    (snapshot) => snapshot === formerLatest || fractionOf(`${seed} ${snapshot.name}`) < share,
-  );
+  const sample = older
+    // Snapshots that have joined the older ones since the failure must not push others out of the sample.
+    .filter((snapshot) => snapshot !== formerLatest && (!failedAt || snapshot.stored_at <= failedAt))
+    .map((snapshot) => ({ snapshot, rank: fractionOf(`${seed} ${snapshot.name}`) }))
+    .filter(({ rank }) => rank < share)
+    .sort((first, second) => first.rank - second.rank)
+    .slice(0, MAX_SAMPLE_SIZE)
+    .map(({ snapshot }) => snapshot);
+  return older.filter((snapshot) => snapshot === formerLatest || sample.includes(snapshot));
 }
 
 /**

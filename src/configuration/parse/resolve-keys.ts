@@ -71,12 +71,21 @@ function mergeObjects(previous: Entry | undefined, entry: Entry): Entry {
 function reportUnknownKey(block: Block, key: string, entry: Entry, diagnostics: Diagnostics): void {
   const { prefix = '', separateBlocks = [] } = block;
   const definitions = new Map(flattenKeys(block.definitions));
-  const suggestion = findNearestWord(key, [...definitions.keys(), ...separateBlocks]) ?? '';
+  const knownKeys = [...definitions.keys(), ...separateBlocks];
+  const isDestination = prefix !== '';
+  const fullKey = isDestination ? findFullKey(key, knownKeys) : undefined;
+  const suggestion = fullKey ?? findNearestWord(key, knownKeys) ?? '';
   const fact = `${prefix}${key}: unknown key`;
   const fix = suggestion ? `did you mean "${suggestion}"?` : 'see docs/config.md';
   const isDangerousTypo = definitions.get(suggestion)?.protects || separateBlocks.includes(suggestion);
   if (isDangerousTypo) diagnostics.errors.push(`${positionOf(entry)}: ${fact}: ${fix}`);
   else warnIgnored(diagnostics, fact, fix, positionOf(entry));
+}
+
+/** Returns the only key that begins or ends with these words, such as `s3_bucket` for `bucket`. */
+function findFullKey(words: string, knownKeys: readonly string[]): string | undefined {
+  const matches = knownKeys.filter((key) => key.startsWith(`${words}_`) || key.endsWith(`_${words}`));
+  return matches.length === 1 ? matches[0] : undefined;
 }
 
 /** Whether this key only groups other keys, as `tls` does. */

@@ -3,7 +3,7 @@ import * as v from 'valibot';
 import { NO_LOG } from '../../base/log.ts';
 import { tryParse } from '../../base/schema.ts';
 import { Secret } from '../../base/secret.ts';
-import { type AccessKeys, accessKeysIn, type SdkRequest, sendForSdk } from './aws-sdk.ts';
+import { type AccessKeys, accessKeysIn, HOP_LIMIT_ADVICE, type SdkRequest, sendForSdk } from './aws-sdk.ts';
 import {
   type FetchFailure,
   type FetchResult,
@@ -162,7 +162,7 @@ function explainError(error: unknown): FetchFailure | undefined {
       return outage(
         'no AWS credentials found',
         'give this host or pod an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. ' +
-          'With "profile", check that profile',
+          `With "profile", check that profile. ${HOP_LIMIT_ADVICE}`,
       );
   }
   if (/^Region (is missing|not accepted)/.test(message))

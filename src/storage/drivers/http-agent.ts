@@ -1,10 +1,13 @@
-import type { Agent, ClientRequest } from 'node:http';
+import type { Agent, ClientRequest, RequestOptions } from 'node:http';
+import { isIPv6 } from 'node:net';
 import { createAgent } from '../../base/http/agent.ts';
-import { createRoute } from '../../base/http/authorities.ts';
+import { trustAuthorities } from '../../base/http/authorities.ts';
+import { proxyFor } from '../../base/http/proxy.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { DriverDeps } from '../contract.ts';
 
-type AddRequest = (request: ClientRequest, ...options: readonly unknown[]) => void;
+/** Node passes each request to this method of its agent, which Node's types do not declare. */
+type AddRequest = (request: ClientRequest, options: RequestOptions) => void;
 
 /**
  * How long connecting can take. This is long enough for TCP to send its connection request four times. It is
@@ -17,22 +20,25 @@ const CONNECT_TIMEOUT_MS = 15_000;
  * Creates the HTTP agent for a cloud SDK. The agent uses HTTPS_PROXY, trusts the CAs in `caCert`, and passes
  * the date of each response to `onTime`. It aborts a request that cannot connect, or that transfers nothing
  * for `idleMs`, because the SDKs do not do that for uploads.
+ *
+ * NO_PROXY is applied to each request, because an SDK can use another host than `url`, such as the bucket's.
  */
 export async function createSdkAgent(
   url: URL,
   { env, caCert, idleMs, onTime }: Pick<DriverDeps, 'env' | 'caCert' | 'idleMs' | 'onTime'>,
 ): Promise<Agent> {
-  const route = await createRoute(url, env, caCert);
-  const agent = createAgent(url, route, {
-    keepAlive: true,
-    timeout: Math.min(idleMs, CONNECT_TIMEOUT_MS),
-  });
+  const { protocol } = url;
+  const tls = { secureContext: protocol === 'http:' ? undefined : await trustAuthorities(caCert) };
+  const limits = { keepAlive: true, timeout: Math.min(idleMs, CONNECT_TIMEOUT_MS) };
+  // This call rejects an invalid proxy URL now, before an SDK can wrap the error.
+  proxyFor(url, env);
 
-  // Node passes each request to the agent's `addRequest`, a method that Node's types do not declare. Wrap
-  // that method to add the timeout and the listeners to every request.
-  const agentInternals = agent as unknown as { addRequest: AddRequest };
-  const addRequest = agentInternals.addRequest.bind(agent);
-  agentInternals.addRequest = (request, ...options) => {
+  const agent = createAgent(url, { tls }, limits);
+  const sendDirectly = addRequestOf(agent);
+  const closeDirectConnections = agent.destroy.bind(agent);
+  let tunnel: Agent | undefined;
+
+  const addRequest: AddRequest = (request, options) => {
     request.setTimeout(idleMs);
     request.on('timeout', () => {
       if (isWaitingForSource(request)) return;
@@ -44,9 +50,22 @@ export async function createSdkAgent(
     // node-fetch, which Google's SDK uses, turns off the timeout when the response begins. Set it again after
     // that, or a stalled download would hang forever.
     request.once('response', () => queueMicrotask(() => request.setTimeout(idleMs)));
-    addRequest(request, ...options);
+
+    const host = isIPv6(request.host) ? `[${request.host}]` : request.host;
+    const proxy = proxyFor(new URL(`${protocol}//${host}:${options.port}`), env);
+    if (!proxy) return sendDirectly(request, options);
+    tunnel ??= createAgent(url, { tls, proxy }, limits);
+    addRequestOf(tunnel)(request, { ...options, protocol });
   };
-  return agent;
+  const destroy = () => {
+    closeDirectConnections();
+    tunnel?.destroy();
+  };
+  return Object.assign(agent, { addRequest, destroy });
+}
+
+function addRequestOf(agent: Agent): AddRequest {
+  return (agent as unknown as { addRequest: AddRequest }).addRequest.bind(agent);
 }
 
 /**

@@ -73,9 +73,13 @@ export async function proveSafeguards(
   const expired = protection.safeguards.find(
     ({ endsAt }) => endsAt !== undefined && hasLockEnded(endsAt, new Date()),
   );
-  if (!expired) return proofs;
+  if (!expired) return [...proofs, ...protection.safeguards.flatMap(describeCaveat)];
   const failure = disproved(expired.setting, 'the lock has no end date in the future', EXPIRED_LOCK_ADVICE);
   return [failure, ...proofs.filter(({ subject }) => subject !== expired.setting)];
+}
+
+function describeCaveat({ setting, caveat }: Safeguard): ProofLine[] {
+  return caveat ? [{ subject: setting, result: 'note', detail: `${setting}: ${caveat}` }] : [];
 }
 
 async function proveWithProbe(

@@ -5,10 +5,12 @@ import { Agent } from 'node:http';
 import * as v from 'valibot';
 import { createAgent } from '../../base/http/agent.ts';
 import { proxyFor } from '../../base/http/proxy.ts';
+import { NO_LOG } from '../../base/log.ts';
 import { parse } from '../../base/schema.ts';
 import type { Environment, SecretSource } from '../../base/secret.ts';
 import { fileSecret } from '../../configuration/local-secrets.ts';
 import { type authMethodOf, KUBERNETES_TOKEN_PATH, type LoginSettings } from '../../configuration/login.ts';
+import { type SdkRequest, sendForSdk } from '../../configuration/stores/aws-sdk.ts';
 import type { Login } from '../api.ts';
 
 /** Builds the login request of one auth method. Rejects if the credentials are not available. */
@@ -34,6 +36,8 @@ interface Settings extends Pick<LoginSettings, 'role_id' | 'secret_id' | 'token'
  */
 export interface Credentials {
   readonly env: Environment;
+  /** Aborts when the time for getting the credentials is up. */
+  readonly signal: AbortSignal;
   read(source: SecretSource | undefined): Promise<string | undefined>;
   /** Returns the AppRole secret ID inside a wrapping token. Vault only unwraps each token once. */
   unwrap(token: string | undefined, mount: string): Promise<string>;
@@ -72,7 +76,7 @@ export const AUTH_METHODS: Readonly<Record<ReturnType<typeof authMethodOf>, Auth
    * Signs a GetCallerIdentity request. Vault forwards that request to AWS. So Vault learns our identity
    * without ever seeing our AWS credentials.
    */
-  async aws({ role, mount = 'aws', options: { region, server_id } }) {
+  async aws({ role, mount = 'aws', options: { region, server_id } }, { env, signal }) {
     const [{ fromNodeProviderChain }, { SignatureV4 }, { Sha256 }] = await Promise.all([
       import('@aws-sdk/credential-providers'),
       import('@smithy/signature-v4'),
@@ -80,7 +84,11 @@ export const AUTH_METHODS: Readonly<Record<ReturnType<typeof authMethodOf>, Auth
     ]);
     const domainSuffix = region?.startsWith('cn-') ? '.cn' : '';
     const host = region ? `sts.${region}.amazonaws.com${domainSuffix}` : 'sts.amazonaws.com';
-    const identity = { service: 'sts', region: region ?? 'us-east-1', credentials: fromNodeProviderChain() };
+    // A pod or a profile gets its credentials from STS. The SDK's own HTTP client would ignore HTTPS_PROXY.
+    const connection = { proxyEnv: env, caCert: env.AWS_CA_BUNDLE || undefined };
+    const requestHandler = { handle: (request: SdkRequest) => sendForSdk(request, connection, signal) };
+    const credentials = fromNodeProviderChain({ clientConfig: { requestHandler, logger: NO_LOG } });
+    const identity = { service: 'sts', region: region ?? 'us-east-1', credentials };
 
     const request = 'Action=GetCallerIdentity&Version=2011-06-15';
     const { headers } = await new SignatureV4({ ...identity, sha256: Sha256 }).sign({
@@ -108,6 +116,8 @@ export const AUTH_METHODS: Readonly<Record<ReturnType<typeof authMethodOf>, Auth
   /** Uses the identity of the virtual machine, or signs a JWT for a service account. */
   async gcp({ role, mount = 'gcp', options: { service_account: account } }, { env }) {
     const { default: google } = await import('google-auth-library');
+    // The library would otherwise remember forever that the metadata service was once unreachable.
+    google.gcpMetadata.resetIsAvailableCache();
     // Pass an HTTP agent and a dummy project ID. Otherwise, the library would search for proxies and a
     // project, and even run gcloud.
     const agent = (url: URL) =>

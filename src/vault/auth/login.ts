@@ -1,9 +1,11 @@
 // A login has two steps: `readCredentials` builds the request, and `authenticate` exchanges it for a token.
 
 import { unlessAborted, withTimeout } from '../../base/async/timeout.ts';
+import { fieldOf } from '../../base/fields.ts';
 import { type Environment, Secret } from '../../base/secret.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
 import { authMethodOf, type LoginSettings } from '../../configuration/login.ts';
+import { HOP_LIMIT_ADVICE } from '../../configuration/stores/aws-sdk.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import * as api from '../api.ts';
 import { vaultError } from '../errors.ts';
@@ -80,15 +82,17 @@ export async function readCredentials(
   const timeoutError = () => fail(`no credentials within ${CREDENTIALS_TIMEOUT_MS / 1000} s`);
   try {
     throwIfAborted(signal);
-    const buildRequest = () => AUTH_METHODS[method]({ ...settings, role, mount, options }, credentials);
+    const buildRequest = (timeoutSignal: AbortSignal) =>
+      AUTH_METHODS[method]({ ...settings, role, mount, options }, { ...credentials, signal: timeoutSignal });
     return await withTimeout(signal, CREDENTIALS_TIMEOUT_MS, timeoutError, (timeoutSignal) =>
-      unlessAborted(buildRequest(), timeoutSignal),
+      unlessAborted(buildRequest(timeoutSignal), timeoutSignal),
     );
   } catch (error) {
     if (error instanceof SnapshotError) throw error;
     const message = toOneLine(error instanceof Error ? error.message : String(error), 300);
     const advice = 'check the identity of this host or pod, and whether it can reach the metadata service';
-    throw fail(message, advice);
+    const lacksAwsRole = fieldOf(error, 'name') === 'CredentialsProviderError';
+    throw fail(message, lacksAwsRole ? `${advice}. ${HOP_LIMIT_ADVICE}` : advice);
   }
 }
 

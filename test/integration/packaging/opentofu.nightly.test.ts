@@ -75,6 +75,11 @@ describe('the OpenTofu example', () => {
     expect(JSON.parse(JSON.parse(output))).toEqual(JSON.parse(documented));
   });
 
+  it('adds its policy to the role that the Vault hosts already have for auto-unseal', () => {
+    const example = readRepositoryFile('examples/opentofu/main.tf');
+    expect(example.match(/(?<=^resource ")aws_iam_\w+/gm)).toEqual(['aws_iam_role_policy']);
+  });
+
   it('creates a bucket with object lock and an AppRole with the documented policy', async () => {
     const [minio, vault] = await Promise.all([startMinio(), startVault()]);
     onTestFinished(() => minio.stop());

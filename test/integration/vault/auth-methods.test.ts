@@ -5,14 +5,17 @@ import { join } from 'node:path';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { VaultSettings } from '../../../src/vault/vault.ts';
 import { startAzureIdentity } from '../../support/fakes/azure-identity.ts';
+import { startConnectProxy } from '../../support/fakes/gcs/connect-proxy.ts';
 import { FakeGoogleAuth } from '../../support/fakes/gcs/fake-google-auth.ts';
-import { respondWith } from '../../support/fakes/web-receiver.ts';
+import { respondWith, WebReceiver } from '../../support/fakes/web-receiver.ts';
 import {
   createVaultClientFixture,
   downloadSnapshot,
   expectSnapshotError,
+  openVaultClient,
   testSecret,
 } from '../../support/fixtures/vault-client-fixture.ts';
+import { Authority } from '../../support/helpers/certificates.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 
 describe('a login', () => {
@@ -99,6 +102,33 @@ describe('a login', () => {
       ),
     });
     expect(JSON.stringify(server.requests) + decode(headers)).not.toContain('hunter2');
+  });
+
+  it('gets the AWS credentials of a pod through HTTPS_PROXY', async () => {
+    const directory = await scratchDirectory();
+    const authority = await Authority.create(directory);
+    const sts = await WebReceiver.start(
+      await authority.issue('sts', { usage: 'server', names: ['DNS:localhost'] }),
+    );
+    const keys = '<AccessKeyId>ASIAPOD</AccessKeyId><SecretAccessKey>key</SecretAccessKey>';
+    const result = 'AssumeRoleWithWebIdentityResult';
+    sts.replies = [
+      respondWith(200, {}, `<Response><${result}><Credentials>${keys}</Credentials></${result}></Response>`),
+    ];
+    const proxy = await startConnectProxy({ 'localhost:1': sts.address });
+    await writeFile(join(directory, 'token'), 'token-of-the-pod');
+    vi.stubEnv('HOME', directory);
+    vi.stubEnv('AWS_ENDPOINT_URL_STS', 'https://localhost:1');
+    vi.stubEnv('AWS_WEB_IDENTITY_TOKEN_FILE', join(directory, 'token'));
+    vi.stubEnv('AWS_ROLE_ARN', 'arn:aws:iam::123456789012:role/snapshots');
+    onTestFinished(() => void vi.unstubAllEnvs());
+    const { server, clock, log } = await createVaultClientFixture();
+    const settings = { addr: server.address, vault_auth_method: 'aws', vault_auth_role: 'snap' } as const;
+    const env = { HTTPS_PROXY: proxy.address, AWS_CA_BUNDLE: authority.caFile };
+
+    await downloadSnapshot(openVaultClient(settings, { clock, log, env }));
+
+    expect(atob(Object(server.requests[0]?.json).iam_request_headers)).toContain('Credential=ASIAPOD/');
   });
 
   it('sends the identity token of a Google virtual machine', async () => {

@@ -305,6 +305,16 @@ it.each([
   ]);
 });
 
+it.each([
+  ['aws_storage', { bucket: 'b' }, 's3_bucket'],
+  ['aws_storage', { bucket: 'b', prefix: 'p' }, 's3_key_prefix'],
+  ['aws_storage', { s3_bucket: 'b', object_lock: '30d' }, 's3_object_lock'],
+  ['azure_storage', { container: 'c' }, 'container_name'],
+])('suggests the full name of a shortened key in %s: %j', async (name, block, key) => {
+  const errors = await writeAndLoad({ 'snapshot.json': { [name]: block, ...LOGIN } });
+  expect(errors).toContain(`did you mean "${key}"?`);
+});
+
 it('does not advise removing the credentials of a bucket whose key is misspelled', async () => {
   const errors = await writeAndLoad({
     'snapshot.json': { aws_storage: { s3_buckt: 'b' }, ...LOGIN },

@@ -4,7 +4,12 @@ import { timedOut, withTimeout } from '../../../base/async/timeout.ts';
 import { readText, sendRequest } from '../../../base/http/client.ts';
 import { NO_LOG } from '../../../base/log.ts';
 import type { Environment } from '../../../base/secret.ts';
-import { accessKeysIn, type SdkRequest, sendForSdk } from '../../../configuration/stores/aws-sdk.ts';
+import {
+  accessKeysIn,
+  HOP_LIMIT_ADVICE,
+  type SdkRequest,
+  sendForSdk,
+} from '../../../configuration/stores/aws-sdk.ts';
 import { requestStore } from '../../../configuration/stores/request-store.ts';
 import { reasonOf, SnapshotError, throwIfAborted } from '../../../errors.ts';
 import type { CloudIdentity, SealContext, SealDefinition, TemporaryCredentials } from './contract.ts';
@@ -123,7 +128,9 @@ interface AwsCredentials {
 function createIdentity(settings: LocatedSettings, env: Environment): CloudIdentity {
   return {
     kmsName: 'AWS KMS',
-    advice: 'give this host or pod a role that can use the KMS key, or set AWS_PROFILE or AWS_ACCESS_KEY_ID',
+    advice:
+      'give this host or pod a role that can use the KMS key, or set AWS_PROFILE or AWS_ACCESS_KEY_ID. ' +
+      HOP_LIMIT_ADVICE,
     selectors: LOGIN_SETTINGS.map((name) => settings[name]),
     path: '/aws',
     serverVariables: (url) => ({ AWS_CONTAINER_CREDENTIALS_FULL_URI: url.href }),

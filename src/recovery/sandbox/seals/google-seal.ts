@@ -58,6 +58,8 @@ async function logIn(keyFile: string | undefined, context: SealContext): Promise
 
 async function createClient(keyFile: string | undefined, { env, trustedUsers, signal }: SealContext) {
   const { default: google } = await import('google-auth-library');
+  // The library would otherwise remember forever that the metadata service was once unreachable.
+  google.gcpMetadata.resetIsAvailableCache();
   // Only HTTPS requests can use a proxy. The metadata service is local and uses plain HTTP.
   const agent = (url: URL) =>
     createAgent(url, { proxy: url.protocol === 'https:' ? proxyFor(url, env) : undefined }, { signal });

@@ -46,6 +46,11 @@ export function accessWithSecret(secret: string, settings: AzureSettings, sdk: A
   if (isAccountKey)
     return { url, credential: new sdk.StorageSharedKeyCredential(settings.account_name ?? '', secret) };
 
+  if (/^https?:\/\//i.test(secret))
+    throw new SnapshotError('storage_misconfigured', 'account_key: is a URL, not a shared access signature', {
+      advice: 'keep only the part after the "?", and set "account_name" and "container_name"',
+    });
+
   const isSharedAccessSignature = secret.includes('sig=') && !secret.includes(';');
   if (isSharedAccessSignature)
     return { url: `${url}?${secret.replace(/^\?/, '')}`, credential: new sdk.AnonymousCredential() };

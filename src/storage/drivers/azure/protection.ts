@@ -13,6 +13,7 @@ import {
   type Evidence,
   IGNORED_KEY_EVIDENCE,
   INVENTED_KEY,
+  isStrictMode,
   type ListedVersion,
   OTHER_KEY_EVIDENCE,
   type ProbeVariant,
@@ -110,7 +111,10 @@ function listSafeguards(options: AzureSafeguardOptions, hasCustomerKey: boolean)
   const safeguards: Safeguard[] = [];
   if (policy) {
     const { policyMode: value = 'Unlocked', expiriesOn: endsAt } = policy;
-    safeguards.push({ setting: 'options.immutabilityPolicy', type: 'lock', value, endsAt });
+    const caveat = isStrictMode(value)
+      ? undefined
+      : 'whoever steals these credentials can remove an unlocked policy: set "policyMode" to "Locked"';
+    safeguards.push({ setting: 'options.immutabilityPolicy', type: 'lock', value, endsAt, caveat });
   }
   if (legalHold) safeguards.push({ setting: 'options.legalHold', type: 'hold', value: 'legal' });
   if (hasCustomerKey)

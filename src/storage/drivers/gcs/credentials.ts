@@ -13,7 +13,8 @@ import { GCS_ERRORS } from './errors.ts';
 import type { GcsSettings } from './settings.ts';
 
 const TOKEN_URL = 'https://oauth2.googleapis.com';
-const SCOPES = ['https://www.googleapis.com/auth/devstorage.read_write'];
+/** The scope `read_write` cannot release a hold. A scope grants nothing that the account's roles lack. */
+const SCOPES = ['https://www.googleapis.com/auth/devstorage.full_control'];
 
 type Google = typeof import('google-auth-library');
 
@@ -36,6 +37,8 @@ export async function createAuthHeaderSource(
   return async () => {
     const key = credentials_file ? await readKeyFile(credentials_file, deps) : '';
     const createLogin = () => {
+      // The library would otherwise remember forever that the metadata service was once unreachable.
+      google.gcpMetadata.resetIsAvailableCache();
       const auth = new google.GoogleAuth({ projectId: 'none', scopes: SCOPES, clientOptions: options });
       const client = key === '' ? auth.getClient() : Promise.resolve(clientFromKeyFile(key, options, google));
       return async () => (await client).getRequestHeaders();

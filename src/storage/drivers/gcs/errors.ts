@@ -32,6 +32,12 @@ export const GCS_ERRORS: ErrorRules = {
       code: 'storage_denied',
       advice: 'let Cloud Storage use the key: run "gcloud storage service-agent --authorize-cmek=KEY"',
     },
+    {
+      name: /^(forbidden|insufficientPermissions)$/,
+      text: /^Provided scope\(s\) are not authorized|insufficient authentication scopes/,
+      code: 'storage_denied',
+      advice: 'give this VM or node pool the access scope "cloud-platform"',
+    },
     { name: /^quotaExceeded$/, code: 'storage_no_space' },
     { name: /^(invalid_grant|unauthorized_client)$/, code: 'storage_login_failed' },
     {

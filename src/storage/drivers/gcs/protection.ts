@@ -11,6 +11,7 @@ import {
   type Evidence,
   IGNORED_KEY_EVIDENCE,
   INVENTED_KEY,
+  isStrictMode,
   OTHER_KEY_EVIDENCE,
   type ProbeVariant,
   type Safeguard,
@@ -133,7 +134,10 @@ function listSafeguards(options: GcsSafeguardOptions): Safeguard[] {
   const safeguards: Safeguard[] = [];
   if (retention) {
     const { mode: value, retainUntilTime: endsAt } = retention;
-    safeguards.push({ setting: 'options.retention', type: 'lock', value, endsAt });
+    const caveat = isStrictMode(value)
+      ? undefined
+      : 'anyone with storage.objects.overrideUnlockedRetention can remove it: set "mode" to "Locked"';
+    safeguards.push({ setting: 'options.retention', type: 'lock', value, endsAt, caveat });
   }
   if (eventBasedHold)
     safeguards.push({ setting: 'options.eventBasedHold', type: 'hold', value: 'event-based' });

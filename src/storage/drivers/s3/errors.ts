@@ -3,6 +3,7 @@
 import * as v from 'valibot';
 import { fieldOf } from '../../../base/fields.ts';
 import { tryParse } from '../../../base/schema.ts';
+import { HOP_LIMIT_ADVICE } from '../../../configuration/stores/aws-sdk.ts';
 import type { ErrorRules } from '../../errors.ts';
 
 /** The SDK uses this message for a response without a body, such as every response to a HEAD request. */
@@ -46,7 +47,7 @@ export const S3_ERRORS: ErrorRules = {
       advice:
         'give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the .env file ' +
         'beside the configuration: snapshot.env for snapshot.json, ' +
-        'recovery.env for recovery.json (docs/daemon.md#credentials-for-s3)',
+        `recovery.env for recovery.json (docs/daemon.md#credentials-for-s3). ${HOP_LIMIT_ADVICE}`,
     },
     {
       name: /^RequestTimeTooSkewed$/,
@@ -81,6 +82,14 @@ export const S3_ERRORS: ErrorRules = {
       text: /^Bucket is missing Object ?Lock ?Configuration/,
       code: 'storage_misconfigured',
       advice: 'enable Object Lock on the bucket, or remove "s3_object_lock"',
+    },
+    {
+      name: /^AccessDenied$/,
+      text: /has blocked upload requests that specify .*customer.provided keys/i,
+      code: 'storage_misconfigured',
+      advice:
+        'allow SSE-C, which new AWS buckets block: set BlockedEncryptionTypes to NONE with ' +
+        '"aws s3api put-bucket-encryption". Or use "encrypt" instead of "customer_provided_key"',
     },
 
     // The response to completing an upload was lost, or the service has removed the upload's parts.

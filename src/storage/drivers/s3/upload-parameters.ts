@@ -56,8 +56,8 @@ export function uploadParametersFor(
 }
 
 /**
- * Returns an error handler for an upload with these parameters. If access is denied, it names the permissions
- * that a lock or a hold requires, because most services do not say which permission is missing.
+ * Returns an error handler for an upload with these parameters. If a locked upload is denied, the lock is only
+ * one possible cause. AWS names the missing permission. For other services, the advice lists the candidates.
  */
 export function explainDeniedLock(parameters: object) {
   const permissions: string[] = [];
@@ -65,7 +65,13 @@ export function explainDeniedLock(parameters: object) {
   if (fieldOf(parameters, 'ObjectLockLegalHoldStatus')) permissions.push('s3:PutObjectLegalHold');
   return (error: unknown): never => {
     if (permissions.length === 0 || !hasName(error, 'AccessDenied')) throw error;
-    const advice = `check the permissions: besides s3:PutObject, these settings require ${permissions.join(' and ')}`;
-    throw toStorageError(error, S3_ERRORS).about('upload with Object Lock').reworded({ advice });
+    const denial = toStorageError(error, S3_ERRORS);
+    if (denial.code !== 'storage_denied' || !denial.hasDefaultAdvice) throw denial;
+    const action = /not authorized to perform: (\w+:\w+)/.exec(denial.fact)?.[1];
+    const advice = action
+      ? `allow ${action} for these credentials, and check that no policy denies it`
+      : 'check that the policy allows s3:PutObject for this bucket and "s3_key_prefix". ' +
+        `Object Lock also requires ${permissions.join(' and ')}`;
+    throw denial.reworded({ advice });
   };
 }

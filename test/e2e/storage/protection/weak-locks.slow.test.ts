@@ -177,7 +177,9 @@ describe('the advice of a check and a run', () => {
     const policy = allowOnly(['PutObject', 'GetObject', 'ListBucket', 'DeleteObject']);
     const { runCommand } = await createRestrictedHost(bucket, policy, LOCK);
 
-    const fix = 'check the permissions: besides s3:PutObject, these settings require s3:PutObjectRetention';
+    const fix =
+      'check that the policy allows s3:PutObject for this bucket and "s3_key_prefix". ' +
+      'Object Lock also requires s3:PutObjectRetention';
     for (const command of ['--once', 'check'])
       expect(await runCommand(command)).toMatchObject({ code: 77, problems: [{ fix }] });
   });

@@ -138,6 +138,33 @@ describe('scheduled verification', () => {
     expect(verifiedSnapshots(fixture)).toEqual(['aws 14:00', 'aws 13:00', 'aws 12:00']);
   });
 
+  it('reads at most three older snapshots, and the same ones until it succeeds', async () => {
+    const clock = new FakeClock();
+    const [aws] = createStorages(clock, 'aws');
+    const fixture = await createClusterFixture([destinationOf(aws!)], { clock });
+    const rule = { ...AT_HALF_PAST_TWO, expression: '30 18 * * *' };
+    const job = verificationJob(fixture.cluster, { rule, reads: new Semaphore(1), share: 1 });
+    onTestFinished(startLoop(fixture, [snapshotJob(fixture.cluster), job]).stop);
+    await clock.advance(6.5 * HOUR_MS - 1);
+    const olderKeys = snapshotNamesIn(aws!)
+      .slice(0, -1)
+      .map((name) => `snaps/${name}`);
+    const readKeys = new Set<string>();
+    aws!.step = async (step, key) => {
+      if (step !== 'read' || !olderKeys.includes(key)) return;
+      readKeys.add(key);
+      throw DENIED;
+    };
+
+    await clock.advance(8 * HOUR_MS);
+    const sample = new Set(readKeys);
+    expect(sample.size).toBe(3);
+
+    readKeys.clear();
+    await clock.advance(7 * HOUR_MS);
+    expect(readKeys).toEqual(sample);
+  });
+
   it('keeps failing until it has read the snapshot that it could not read, even after a newer one', async () => {
     const { clock, storages, fixture, stop } = await startVerifyingLeader();
     const [aws] = storages;

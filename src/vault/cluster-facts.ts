@@ -47,3 +47,6 @@ export function toClusterFacts(sealStatus: api.SealStatus, leader: api.LeaderSta
 export function productOf(leader: api.LeaderStatus): ClusterFacts['product'] {
   return leader.performance_standby === undefined ? 'openbao' : 'vault';
 }
+
+/** The name of each product's command. A host with OpenBao usually has no `vault`. */
+export const BINARY_NAMES = { vault: 'vault', openbao: 'bao' } as const;

@@ -68,7 +68,7 @@ export async function confirmCluster(
     });
 }
 
-const LOG_IN_ADVICE = 'log in with "vault login", or set VAULT_TOKEN';
+const LOG_IN_ADVICE = 'log in with "vault login" or "bao login", or set VAULT_TOKEN';
 
 /**
  * Returns the operator's own Vault token, with which commands change the running cluster. Without a saved

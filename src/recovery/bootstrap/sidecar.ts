@@ -144,7 +144,7 @@ async function findObstacle(
   if (!enteredKeyCount) return undefined;
   return (
     `waiting for the remaining unseal keys of ${server.address}: if nobody is entering them, ` +
-    'run "vault operator unseal -reset"'
+    'run "vault operator unseal -reset" (for OpenBao, use "bao")'
   );
 }
 
@@ -187,7 +187,9 @@ async function restoreIntoFirstNode(
       },
     });
     if (result === undefined) {
-      const message = `${describeNoSnapshots(recovery)}: if this is a new installation, run "vault operator init"`;
+      const message =
+        `${describeNoSnapshots(recovery)}: if this is a new installation, ` +
+        'run "vault operator init" (for OpenBao, use "bao")';
       return { state: 'no snapshots', message };
     }
     if (result.state === 'nothing to do')

@@ -4,6 +4,7 @@
 
 import { formatCount, formatDuration, HOUR_MS } from '../../base/units.ts';
 import { type ErrorCode, SnapshotError } from '../../errors.ts';
+import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
 import { SNAPSHOT_API_PATH } from '../../vault/errors.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import { isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
@@ -41,7 +42,7 @@ export function checkGuards(
     checkVersion(snapshot, target),
     checkAge(snapshot, options),
     checkHealth(target),
-    checkSafetySnapshot(options),
+    checkSafetySnapshot(target, options),
   ].filter((guard) => guard !== undefined);
 }
 
@@ -131,14 +132,17 @@ function checkHealth({ nodeIds, unhealthyNodes }: RestoreTarget): Guard {
   return { name: 'health', finding: `not healthy: ${unhealthyNodes.join(', ')}`, risk: { question, advice } };
 }
 
-function checkSafetySnapshot({ skipsSafetySnapshot, hasDestination }: GuardOptions): Guard {
+function checkSafetySnapshot(
+  { cluster }: RestoreTarget,
+  { skipsSafetySnapshot, hasDestination }: GuardOptions,
+): Guard {
   const name = 'safety snapshot';
   if (skipsSafetySnapshot)
     return { name, finding: 'none: cannot be undone. If interrupted, take a snapshot' };
   if (hasDestination) return { name, finding: 'will be taken first' };
   const advice =
-    'save one with "vault operator raft snapshot save FILE", then add --no-safety-snapshot, ' +
-    'or use a configuration with a destination';
+    `save one with "${BINARY_NAMES[cluster.product]} operator raft snapshot save FILE", ` +
+    'then add --no-safety-snapshot, or use a configuration with a destination';
   return refuse(name, 'no destination to store it', advice);
 }
 

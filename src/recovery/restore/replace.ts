@@ -13,6 +13,7 @@ import { hasCode, SnapshotError, toExpectedError, toSnapshotError } from '../../
 import type { Manifest } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
 import { findRestoreEvidence } from '../../vault/canary.ts';
+import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
 import type { VaultRequest } from '../../vault/http/server.ts';
 import { findEngine } from '../../vault/kv.ts';
 import { withCanaryAccess } from '../live-canary.ts';
@@ -270,7 +271,7 @@ function explainUnknownState(
   { server, cluster }: RestoreTarget,
   { accessor }: ProofToken,
 ): SnapshotError {
-  const program = cluster.product === 'openbao' ? 'bao' : 'vault';
+  const program = BINARY_NAMES[cluster.product];
   return error.reworded({
     fact: `${error.fact}; ${server.address} has either its old state or the restored one`,
     advice:

@@ -11,6 +11,7 @@ import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/us
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import { maskSecrets, reasonOf, SnapshotError } from '../../errors.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
+import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
 import {
   apiSocketPath,
   formatHostPort,
@@ -230,8 +231,6 @@ listener "tcp" {
 }
 ${stanzas}`;
 }
-
-const BINARY_NAMES = { vault: 'vault', openbao: 'bao' } as const;
 
 /**
  * Returns the real path of the server's binary: `chosenPath` if it is set, or else the product's binary in

@@ -25,7 +25,7 @@ export async function checkRequest(
   const exists = await existsForOperator(store, path);
   if (exists || isSnapshotChosen || targetPath !== path || path.endsWith('/')) return undefined;
   const { isDeleted, version } = await kv.readLive(store, path);
-  return isDeleted ? describeDeleted(store, path, version) : undefined;
+  return isDeleted ? describeDeleted(store, path, version, live.program) : undefined;
 }
 
 const ITEM_KINDS = {

@@ -75,7 +75,7 @@ async function compareItem(
   { path: sourcePath, targetPath: path, isSnapshotChosen }: RecoveryRequest,
   secret: StoredSecret | undefined,
   { store, sourceStore }: Readonly<Record<'store' | 'sourceStore', kv.SecretsEngine>>,
-  { server: { signal } }: LiveCluster,
+  { server: { signal }, program }: LiveCluster,
 ): Promise<Difference> {
   if (secret) requireSameKind(secret.kind, path, store);
   if (store.kind === 'keys') return await compareKey(path, secret?.value?.reveal(), store, signal);
@@ -87,7 +87,7 @@ async function compareItem(
   if (served && kv.isSameValue(served.value, value)) return { ...item, state: 'same' };
 
   const current = await kv.readLive(store, path);
-  if (current.isDeleted && !isSnapshotChosen) return describeDeleted(store, path, current.version);
+  if (current.isDeleted && !isSnapshotChosen) return describeDeleted(store, path, current.version, program);
   if (value === undefined) return { path, state: current.value ? 'newer' : 'gone' };
 
   const write = async () => {
@@ -101,7 +101,7 @@ async function compareItem(
     sourcePath === path ? current : await ignoreCodes(kv.readLive(sourceStore, sourcePath), 'vault_denied');
   const writable = { ...item, write, lostVersion: source && findLostVersion(source) };
   if (current.value) return { ...writable, state: 'changed' };
-  if (current.isDeleted) return { ...writable, ...describeDeleted(store, path, current.version) };
+  if (current.isDeleted) return { ...writable, ...describeDeleted(store, path, current.version, program) };
   return { ...writable, state: current.isDestroyed ? 'destroyed' : 'missing' };
 }
 

@@ -78,12 +78,13 @@ export function describeDeleted(
   { mount, namespace }: kv.SecretsEngine,
   path: string,
   version: number,
+  program: string,
 ): Difference {
   const pathInMount = path.slice(mount.length);
   const namespaceFlag = namespace ? `-namespace=${toShellWord(namespace)} ` : '';
   const name = `${pathInMount.startsWith('-') ? '-- ' : ''}${toShellWord(pathInMount)}`;
   const undeleteCommand =
-    `vault kv undelete ${namespaceFlag}-mount=${toShellWord(mount.slice(0, -1))} ` +
+    `${program} kv undelete ${namespaceFlag}-mount=${toShellWord(mount.slice(0, -1))} ` +
     `-versions=${version} ${name}`;
   return { path, state: 'deleted', undeleteCommand };
 }

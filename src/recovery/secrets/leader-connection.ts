@@ -7,6 +7,7 @@ import { poll } from '../../base/time/clock.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
 import { ignoreCodes, ignoreFailure, SnapshotError } from '../../errors.ts';
 import * as api from '../../vault/api.ts';
+import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
 import { connectLeader } from '../../vault/leader.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import type { LiveCluster } from './live-cluster.ts';
@@ -30,6 +31,7 @@ export class LeaderConnection {
   readonly #options: ConnectionOptions;
   #server: RecoveryServer | undefined;
   #token: Secret | undefined;
+  #program: string | undefined;
 
   constructor(options: ConnectionOptions) {
     this.#options = options;
@@ -59,10 +61,17 @@ export class LeaderConnection {
     const { namespace, signal, readToken } = this.#options;
     if (this.#server && !(await ignoreFailure(isLeader(this.#server), signal))) this.close();
     this.#server ??= await this.#awaitLeader();
+    this.#program ??= BINARY_NAMES[(await this.#server.describe()).product];
     this.#token ??= await readToken();
     const server = this.#server;
     const token = this.#token;
-    return { server, namespace, token, ask: (call) => server.call({ ...call, token }) };
+    return {
+      server,
+      namespace,
+      token,
+      program: this.#program,
+      ask: (call) => server.call({ ...call, token }),
+    };
   }
 
   async #awaitLeader(): Promise<RecoveryServer> {
@@ -83,7 +92,7 @@ export class LeaderConnection {
       'vault_no_leader',
       `vault: no leader found within ${ELECTION_POLL.timeoutMs / 1000} s`,
       {
-        advice: 'run "vault status" on each node. If one is active, add it to "addr"',
+        advice: 'run "vault status" or "bao status" on each node. If one is active, add it to "addr"',
       },
     );
   }

@@ -12,6 +12,8 @@ import type { RecoveryServer } from '../recovery-server.ts';
 export interface LiveCluster extends kv.KvAccess {
   readonly server: RecoveryServer;
   readonly token: Secret;
+  /** `vault` or `bao`, for the commands that we suggest to the operator. */
+  readonly program: string;
 }
 
 /** Returns the path with the namespace in front, which is how paths in a snapshot are written. */

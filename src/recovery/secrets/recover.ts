@@ -36,7 +36,7 @@ import { requireEngineAccess } from './engines/engine-access.ts';
 import { mightBeDisabledEngine } from './engines/engines.ts';
 import type { LiveCluster } from './live-cluster.ts';
 
-export async function requireAccess({ server, ask, namespace }: LiveCluster): Promise<void> {
+export async function requireAccess({ server, ask, namespace, program }: LiveCluster): Promise<void> {
   const { server_version: version, product } = await server.describe();
   if (version.includes('+ent'))
     throw new SnapshotError('refused', 'cannot read snapshots from Vault Enterprise without a server', {
@@ -55,7 +55,7 @@ export async function requireAccess({ server, ask, namespace }: LiveCluster): Pr
   }
   throw new SnapshotError('vault_denied', 'your token is invalid', {
     subject: server.address,
-    advice: 'log in with "vault login", or set VAULT_TOKEN',
+    advice: `log in with "${program} login", or set VAULT_TOKEN`,
   });
 }
 
@@ -146,13 +146,13 @@ async function saveBeforeWrite(
  */
 async function confirmUnsaved(
   { print, confirm, signal }: Recovery,
-  { server }: LiveCluster,
+  { server, program }: LiveCluster,
   thrown: unknown,
 ): Promise<void> {
   const error = toExpectedError(thrown, signal);
   const message = `cannot save the current state: ${error.message}`;
   // The suggested command has the leader's URL, because "snapshot save" fails on a standby.
-  const byHand = `save it with "vault operator raft snapshot save -address=${toShellWord(server.address)} FILE"`;
+  const byHand = `save it with "${program} operator raft snapshot save -address=${toShellWord(server.address)} FILE"`;
   if (confirm) print(message);
   if (await confirm?.(`To continue, ${byHand}. Have you saved it?`)) return;
   const advice = `use a destination that you can write to. Or ${byHand}, and run this in a terminal without --yes`;

@@ -141,7 +141,7 @@ function toLoginError(error: unknown): unknown {
   if (![400, 401, 403, 404, 405].includes(status) || code === 'vault_unreachable') return error;
   const isNotMounted = status === 404 || status === 405;
   const advice = isNotMounted
-    ? 'enable the auth method, or correct "vault_auth_path": "vault auth list" shows all paths'
+    ? 'enable the auth method, or correct "vault_auth_path": "vault auth list" or "bao auth list" shows all paths'
     : undefined;
   return new SnapshotError('vault_login_failed', fact, { subject, path, cause, advice });
 }

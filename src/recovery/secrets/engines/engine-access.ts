@@ -40,7 +40,8 @@ export async function requireRawAccess(live: LiveCluster, path: string): Promise
   throw new SnapshotError('refused', `needs sys/raw, which is disabled on the leader, ${server.address}`, {
     subject: path,
     advice:
-      'set "raw_storage_endpoint = true" on the standbys, then run "vault operator step-down": see docs/recover.md',
+      'set "raw_storage_endpoint = true" on the standbys, ' +
+      `then run "${live.program} operator step-down": see docs/recover.md`,
   });
 }
 

@@ -6,8 +6,12 @@ import type { Caveat } from '../difference.ts';
 import type { Engine } from './engine.ts';
 import { toSkippedCaveat } from './write-engine.ts';
 
-export function listEngineCaveats(engine: Engine): readonly Caveat[] {
-  return [...describeSkippedRecords(engine), ...describeLostChanges(engine), ...describeLostSettings(engine)];
+export function listEngineCaveats(engine: Engine, program: string): readonly Caveat[] {
+  return [
+    ...describeSkippedRecords(engine),
+    ...describeLostChanges(engine, program),
+    ...describeLostSettings(engine),
+  ];
 }
 
 function describeSkippedRecords({ path, skippedRecords }: Engine): readonly Caveat[] {
@@ -18,7 +22,10 @@ function describeSkippedRecords({ path, skippedRecords }: Engine): readonly Cave
  * Describes what the recovery cannot bring back: changes after the snapshot, and anything that Vault revoked
  * when the engine was disabled. The details depend on the type of the engine.
  */
-function describeLostChanges({ path, mount: { type, kvV2Prefix: versioned }, snapshot }: Engine) {
+function describeLostChanges(
+  { path, mount: { type, kvV2Prefix: versioned }, snapshot }: Engine,
+  program: string,
+) {
   const since = `after ${formatTime(snapshot.takenAt)}`;
   const caveat = (message: string, fix: string) => ({ subject: path, message, fix });
   if (versioned) {
@@ -44,7 +51,9 @@ function describeLostChanges({ path, mount: { type, kvV2Prefix: versioned }, sna
   }
 
   const leases = caveat('its leases stay revoked', 'let clients request new credentials');
-  const rotate = `run "vault write -f ${path}rotate-role/NAME" for each static role. Reset a root password by hand`;
+  const rotate =
+    `run "${program} write -f ${path}rotate-role/NAME" for each static role. ` +
+    'Reset a root password by hand';
   const passwords = caveat(`passwords that Vault rotated ${since} are outdated`, rotate);
   return type === 'database' ? [lostChanges, leases, passwords] : [lostChanges, leases];
 }

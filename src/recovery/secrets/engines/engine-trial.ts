@@ -52,7 +52,7 @@ export async function rehearseEngines(
   };
 
   const rehearseAll = async ({ server }: { readonly server: RecoveryServer }) => {
-    const trial = await initialize(server);
+    const trial = await initialize(server, live.program);
     const { product: trialProduct, server_version: trialVersion } = await server.describe();
     const fact = `runs ${trialProduct} ${trialVersion}, but the cluster runs ${product} ${clusterVersion}`;
     if (trialProduct !== product || isOlderVersion(trialVersion, clusterVersion))
@@ -70,14 +70,14 @@ export async function rehearseEngines(
  * Initializes and unseals the empty server. The unseal key is never stored, so any data that the server
  * leaves on disk is unreadable.
  */
-async function initialize(server: RecoveryServer): Promise<LiveCluster> {
+async function initialize(server: RecoveryServer, program: string): Promise<LiveCluster> {
   const keys = await server.run({ ...api.initialize('unseal keys', 1, 1), timeoutMs: ENGINE_TIMEOUT_MS });
   const unsealKeys = keys.keys_base64.map((key) => new Secret(key));
   const notReady = () => server.makeError('failed', 'not ready after initialization');
   await server.awaitUnseal(unsealKeys, ENGINE_TIMEOUT_MS, notReady);
   await server.awaitActive(ENGINE_TIMEOUT_MS, notReady);
   const token = new Secret(keys.root_token);
-  return { server, token, namespace: undefined, ask: (call) => server.call({ ...call, token }) };
+  return { server, token, program, namespace: undefined, ask: (call) => server.call({ ...call, token }) };
 }
 
 /**

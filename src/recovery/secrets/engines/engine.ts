@@ -50,10 +50,10 @@ export function parseEnginePath(path: string) {
  * Returns the command that disables this engine. It is quoted for a shell, because operators copy and paste
  * it.
  */
-export function formatDisableCommand({ namespace }: LiveCluster, path: string): string {
+export function formatDisableCommand({ namespace, program }: LiveCluster, path: string): string {
   const { isAuthMethod, name } = parseEnginePath(path);
   const namespaceFlag = namespace ? `-namespace=${toShellWord(namespace)} ` : '';
-  return `vault ${isAuthMethod ? 'auth' : 'secrets'} disable ${namespaceFlag}${toShellWord(name)}`;
+  return `${program} ${isAuthMethod ? 'auth' : 'secrets'} disable ${namespaceFlag}${toShellWord(name)}`;
 }
 
 /**

@@ -60,7 +60,7 @@ export async function mightBeDisabledEngine(
   const occupant = mountPaths.find((mountPath) => mountPath.startsWith(path));
   if (occupant && !TYPES_WITHOUT_RAW.includes(mounts[`${name}/`]?.type ?? '')) {
     const move =
-      `first run "vault ${isAuthMethod ? 'auth' : 'secrets'} move ${occupant} NEW_PATH", ` +
+      `first run "${live.program} ${isAuthMethod ? 'auth' : 'secrets'} move ${occupant} NEW_PATH", ` +
       'which revokes its leases';
     throw refuse(
       occupant === path ? 'is in use' : `is in use by ${occupant}`,
@@ -94,7 +94,7 @@ export function needsSysRaw({ mount }: Pick<Engine, 'mount'>): boolean {
 /** Returns the difference whose `write` enables the engine again, and fills it. */
 export function planEngine(recovery: Recovery, live: LiveCluster, engine: Engine): Difference {
   const { path, snapshot } = engine;
-  const caveats = [...listEngineCaveats(engine)];
+  const caveats = [...listEngineCaveats(engine, live.program)];
   const needsRaw = needsSysRaw(engine);
   const write = async () => {
     if (needsRaw) {

@@ -42,7 +42,7 @@ export async function searchSnapshots(
   const enginePaths = engines.map((path) => withNamespace(live, path));
   const wanted = { paths: [...itemPaths, ...enginePaths], engines: enginePaths };
   const { history, first } = await openHistory(recovery, live, snapshot, sources.walk, wanted);
-  refuseWrongPaths(first, itemPaths);
+  refuseWrongPaths(first, itemPaths, live.program);
   await sources.confirmAuthentic(recovery, live, first);
 
   const context = {
@@ -118,14 +118,14 @@ async function openHistory(
 }
 
 /** Throws if the snapshot shows that a path is not what the operator takes it for. */
-function refuseWrongPaths({ reader }: DecryptedSnapshot, paths: readonly string[]): void {
+function refuseWrongPaths({ reader }: DecryptedSnapshot, paths: readonly string[], program: string): void {
   for (const path of reader.folders) {
     const advice = `write ${path}/. If there was also a secret with this name, add --before TIME`;
     if (!reader.found.has(path)) throw new SnapshotError('usage', 'is a folder', { subject: path, advice });
   }
   for (const path of paths) {
     const { type = 'kv' } = reader.findEngine(path) ?? {};
-    const advice = 'to recover it, first rename the new engine with "vault secrets move"';
+    const advice = `to recover it, first rename the new engine with "${program} secrets move"`;
     if (type !== 'kv')
       throw new SnapshotError('refused', `is in use, but was a ${type} engine`, { subject: path, advice });
   }

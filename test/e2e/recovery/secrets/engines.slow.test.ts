@@ -18,7 +18,7 @@ import { until } from '../../../support/helpers/wait.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
-import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
+import { OPENBAO, TESTED_PROGRAM, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import { createToken, rekey } from '../../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
@@ -145,7 +145,7 @@ describe('recover', () => {
     expect((await request('GET', 'sys/mounts/ssh')).data.seal_wrap).toBe(true);
     expect(done.problems.filter(({ message }) => message.includes('user_lockout_config'))).toHaveLength(1);
     expect(done.problems[1]?.message).toMatch(/^certificates revoked after 20.*Z are valid again$/);
-    expect(done.summary?.[2]).toMatch(/^to undo this, .*: vault auth disable roles$/);
+    expect(done.summary?.[2]).toMatch(new RegExp(`^to undo this, .*: ${TESTED_PROGRAM} auth disable roles$`));
     expect(await fixture.logged()).toMatch(
       /^ada writes pki\/ from raft_snapshot-\d+\.snap to .* with sys\/raw$/m,
     );
@@ -290,7 +290,9 @@ describe('recover', () => {
 
     const retried = await recover(fixture, 'totp/');
     const [, leftover] =
-      /run "vault secrets disable (totp-incomplete-\w+)"/.exec(retried.problems[0]!.fix) ?? [];
+      new RegExp(`run "${TESTED_PROGRAM} secrets disable (totp-incomplete-\\w+)"`).exec(
+        retried.problems[0]!.fix,
+      ) ?? [];
     await request('DELETE', `sys/mounts/${leftover}`);
     expect(outcomesOf(await recover(fixture, 'totp/'))).toEqual([['totp/', 'missing', 'recovered']]);
     expect((await request('GET', 'totp/code/zoe')).status).toBe(200);

@@ -15,7 +15,7 @@ import {
   type RecoveryOutput,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { until } from '../../../support/helpers/wait.ts';
-import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
+import { OPENBAO, TESTED_PROGRAM, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
@@ -90,7 +90,7 @@ describe('recover', () => {
     ]);
     expect(result.problems[0]).toMatchObject({
       subject: 'secret/deleted',
-      fix: 'vault kv undelete -mount=secret -versions=1 deleted',
+      fix: `${TESTED_PROGRAM} kv undelete -mount=secret -versions=1 deleted`,
     });
     for (const name of ['gone', 'destroyed', 'overwritten', 'same'])
       expect(await readSecret(name)).toEqual(DB);

@@ -13,6 +13,7 @@ import {
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
+import { TESTED_PROGRAM } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
@@ -225,7 +226,7 @@ describe('a folder', () => {
     const { problems } = await recover(`${mount}/`, '--before', before);
 
     expect(await served('db')).toBeUndefined();
-    expect(problems).toMatchObject([{ fix: `vault kv undelete -mount=${mount} -versions=2 db` }]);
+    expect(problems).toMatchObject([{ fix: `${TESTED_PROGRAM} kv undelete -mount=${mount} -versions=2 db` }]);
   });
 
   it.each([

@@ -136,6 +136,8 @@ export const CONSUL_TEMPLATE: GoProgram = {
 export const COSIGN: CondaServer = { name: 'cosign', condaPackages: ['cosign=3.0.4=ha1ccbab_0'] };
 /** The version of Vault or OpenBao that the tests use. `VAULT_SNAPSHOTD_TEST_SERVER` selects it. */
 export const TESTED_SERVER = serverNamed(process.env.VAULT_SNAPSHOTD_TEST_SERVER || 'openbao');
+/** The command that operators of the tested server type. */
+export const TESTED_PROGRAM = TESTED_SERVER.name.startsWith('openbao') ? 'bao' : 'vault';
 
 /** The servers for `npm test`. They install within seconds, and all except Vault need only Python and npm. */
 export const QUICK_SERVERS: readonly ServerSource[] = [

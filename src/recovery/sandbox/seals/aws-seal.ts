@@ -129,8 +129,8 @@ function createIdentity(settings: LocatedSettings, env: Environment): CloudIdent
   return {
     kmsName: 'AWS KMS',
     advice:
-      'give this host or pod a role that can use the KMS key, or set AWS_PROFILE or AWS_ACCESS_KEY_ID. ' +
-      HOP_LIMIT_ADVICE,
+      'give this host or pod a role that can use the KMS key, ' +
+      `or set AWS_PROFILE or AWS_ACCESS_KEY_ID. ${HOP_LIMIT_ADVICE}`,
     selectors: LOGIN_SETTINGS.map((name) => settings[name]),
     path: '/aws',
     serverVariables: (url) => ({ AWS_CONTAINER_CREDENTIALS_FULL_URI: url.href }),

@@ -62,7 +62,13 @@ export async function uploadProbe(
 ): Promise<void> {
   const upload = async () => {
     const sent = await startTransfer(storage, signal);
-    const putOptions = { ...options, skipsExistenceCheck: true, checksum: sent.checksum, sent };
+    const putOptions = {
+      ...options,
+      skipsExistenceCheck: true,
+      forcesMultipart: true,
+      checksum: sent.checksum,
+      sent,
+    };
     await storage.put(key, sent.measure(Readable.from([bytes])), putOptions, signal);
   };
   try {

@@ -95,7 +95,8 @@ export async function probe(
 
   const key = joinKey(prefix, name);
   try {
-    await storeBytes(storage, { key, role: 'other', bytes: PROBE_BYTES }, ONE_ATTEMPT, signal);
+    const object = { key, role: 'other', bytes: PROBE_BYTES, forcesMultipart: true } as const;
+    await storeBytes(storage, object, ONE_ATTEMPT, signal);
     const reading = await catchRefusal(readBytes(storage, key, PROBE_BYTES.length, signal));
     const listing = await catchRefusal(findInListing(target, key, signal));
     // A file server sends no time with its responses. So use the modification time of the new probe to

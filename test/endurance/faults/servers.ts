@@ -14,7 +14,8 @@ import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 import { put } from '../../support/storage/operations.ts';
 import type { Action } from './experiments.ts';
 
-const SNAPSHOT_BYTES = 2_000_000;
+/** S3 gets a snapshot of this size in two parts, and its manifest in one request. */
+const SNAPSHOT_BYTES = 5_500_000;
 const DAY_MS = 86_400_000;
 /** The ages of the existing snapshots. They are older than any clock jump of the tests. */
 const EXISTING_AGES_MS = [20 * DAY_MS, 10 * DAY_MS];

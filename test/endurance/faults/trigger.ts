@@ -52,7 +52,7 @@ export class FaultTrigger {
 
   #isPlanned(request: RunRequest | undefined, moment: Moment): boolean {
     if (request?.step !== this.#plan.step || moment !== this.#plan.moment) return false;
-    // A manifest takes several requests. The step ends with the last one.
+    // A manifest can take several requests. The step ends with the last one.
     return request.step !== 'manifest' || moment !== 'after' || request.upload === 'commit';
   }
 }

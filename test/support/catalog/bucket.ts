@@ -187,7 +187,7 @@ export class Bucket {
     if (!file) return undefined;
     if (method === 'GET') return { action: 'get', file };
     if (method === 'HEAD') return { action: 'head', file };
-    // Each object is stored with a multipart upload, and only the request that starts it counts as `put`.
+    // Of a multipart upload, only the request that starts it counts as `put`.
     if (query.has('uploadId')) return undefined;
     return { action: method === 'DELETE' ? 'delete' : 'put', file };
   }

@@ -78,6 +78,8 @@ const UPLOAD_STEPS: Readonly<
   >
 > = {
   aws: ({ method }, query) => {
+    // A small object, such as a manifest, takes only this request.
+    if (query.get('x-id') === 'PutObject') return 'commit';
     if (method === 'POST' && query.has('uploads')) return 'open';
     if (method === 'PUT' && query.has('partNumber')) return 'write';
     return method === 'POST' && query.has('uploadId') ? 'commit' : undefined;

@@ -12,7 +12,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { keyPrefix, objectKey } from '../../../src/base/object-key.ts';
-import { SnapshotError } from '../../../src/errors.ts';
+import { ignoreCodes, SnapshotError } from '../../../src/errors.ts';
 import type { Driver } from '../../../src/storage/contract.ts';
 import type { Storage } from '../../../src/storage/storage.ts';
 import { readBytes } from '../../../src/storage/store.ts';
@@ -95,10 +95,16 @@ export function describeBucket(
     });
     const first = startHeldUpload(storage, Buffer.from('first'));
     await first.reached;
-    const second = startHeldUpload(storage, Buffer.from('second'));
+    const small = startHeldUpload(storage, Buffer.from('small'));
+    await small.reached;
+    const second = startHeldUpload(storage, Buffer.from('second'), { forcesMultipart: true });
     await second.reached;
     first.verdict.resolve();
     await first.stored;
+    small.verdict.resolve();
+    // Ceph 16 only ignores the condition of a multipart upload.
+    if (limits.canOverwrite) await ignoreCodes(small.stored, 'storage_exists');
+    else await expect(small.stored).rejects.toMatchObject({ code: 'storage_exists' });
     second.verdict.resolve();
     if (limits.canOverwrite) await second.stored;
     else await expect(second.stored).rejects.toMatchObject({ code: 'storage_exists' });

@@ -53,6 +53,15 @@ export function put(storage: Storage, content: string | Buffer, change: Change =
   return store(storage, { key: KEY, role: 'snapshot', read, ...object }, retries, signal);
 }
 
+/** Stores an object with the requests of a large one, whatever its size. */
+export function putInParts(
+  storage: Storage,
+  content: string | Buffer,
+  change: Change = {},
+): Promise<StoreResult> {
+  return put(storage, content, { ...change, forcesMultipart: true });
+}
+
 /**
  * Stores a snapshot and its alias, and returns the content of the alias. Rejects if a server-side copy fails.
  */

@@ -47,8 +47,10 @@ import { startMinio } from '../../support/servers/storage/minio.ts';
 import type { S3Server } from '../../support/servers/storage/s3-server.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 
-const [cluster, minio, garage, azurite, fakeGcs] = await Promise.all([
+const [cluster, largeCluster, minio, garage, azurite, fakeGcs] = await Promise.all([
   sharedVault(),
+  // The snapshots of this cluster need a multipart upload.
+  sharedVault(6_000_000),
   startMinio(),
   startGarage({ region: 'us-east-1' }),
   sharedAzurite(),
@@ -559,7 +561,10 @@ describe('Ceph, which ignores the lock of a multipart upload', () => {
   it('gets the lock and the legal hold after the upload, and the check proves both', async () => {
     const bucket = await TestBucket.create(ceph, { hasLocks: true });
     const s3_options = { ObjectLockMode: 'COMPLIANCE', ObjectLockLegalHoldStatus: 'ON' };
-    const { check, runCommand } = await createProofHost(cluster, bucket.settings({ ...LOCK, s3_options }));
+    const { check, runCommand } = await createProofHost(
+      largeCluster,
+      bucket.settings({ ...LOCK, s3_options }),
+    );
 
     const { code, lines } = await check();
 
@@ -575,7 +580,10 @@ describe('Ceph, which ignores the lock of a multipart upload', () => {
   it('gets a longer lock if the default retention of the bucket is too short', async () => {
     const bucket = await TestBucket.create(ceph, { defaultDays: 1 });
     const s3_options = { ObjectLockMode: 'COMPLIANCE' };
-    const { check, runCommand } = await createProofHost(cluster, bucket.settings({ ...LOCK, s3_options }));
+    const { check, runCommand } = await createProofHost(
+      largeCluster,
+      bucket.settings({ ...LOCK, s3_options }),
+    );
 
     expect(await check()).toMatchObject({ code: 0 });
     expect(await runCommand('--once')).toMatchObject({ code: 0, problems: [] });
@@ -586,7 +594,7 @@ describe('Ceph, which ignores the lock of a multipart upload', () => {
     const bucket = await TestBucket.create(ceph, { defaultDays: 1 });
     const faults: Fault[] = [];
     const s3_endpoint = await startFaultyProxy(ceph.endpoint, faults);
-    const { check } = await createProofHost(cluster, bucket.settings({ s3_endpoint }));
+    const { check } = await createProofHost(largeCluster, bucket.settings({ s3_endpoint }));
     expect(await check()).toMatchObject({ code: 0 });
 
     faults.push([({ query }) => query.has('uploads'), 403, 'AccessDenied']);
@@ -600,7 +608,7 @@ describe('Ceph, which ignores the lock of a multipart upload', () => {
       if (exchange.method !== 'PUT' || !exchange.query.has('retention')) return passThrough(exchange);
       return exchange.respond(403, {}, '<Error><Code>AccessDenied</Code></Error>');
     });
-    const { runCommand } = await createProofHost(cluster, bucket.settings({ ...LOCK, s3_endpoint }));
+    const { runCommand } = await createProofHost(largeCluster, bucket.settings({ ...LOCK, s3_endpoint }));
 
     expect(await runCommand('--once')).toMatchObject({
       rows: [{ at: 'aws' }],
@@ -610,7 +618,7 @@ describe('Ceph, which ignores the lock of a multipart upload', () => {
 
   it('fails the check and the run until a stricter default retention of the bucket is long enough', async () => {
     const bucket = await TestBucket.create(ceph, { defaultDays: 1 });
-    const { check, runCommand } = await createProofHost(cluster, bucket.settings(LOCK));
+    const { check, runCommand } = await createProofHost(largeCluster, bucket.settings(LOCK));
     expect((await check()).lines).toContain(
       "FAIL s3_object_lock: this service uses the bucket's default retention instead, which is shorter",
     );

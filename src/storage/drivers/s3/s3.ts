@@ -138,11 +138,10 @@ async function openS3(settings: S3Settings, deps: DriverDeps): Promise<Driver> {
       // `store()` calls `stat` after each upload. If the response shows that the service has ignored the
       // upload's lock, set that lock now.
       await lateLocks.setMissing(key, head, abortSignal);
-      const checksum = head[uploader.checksumMethod.objectField];
       return {
         size: head.ContentLength ?? Number.NaN,
         modifiedAt: head.LastModified ?? new Date(Number.NaN),
-        checksum: checksum && unquote(checksum),
+        checksum: uploader.checksumIn(head),
         tag: head.ETag && unquote(head.ETag),
       };
     },

@@ -6,7 +6,7 @@ import { hasName, S3_ERRORS } from './errors.ts';
 import type { S3Settings } from './settings.ts';
 
 /**
- * Returns the parameters of CreateMultipartUpload for an object with this role. They do not include the
+ * Returns the parameters of the upload of an object with this role. They do not include the
  * checksum algorithm. The uploader chooses that, because it depends on what the service supports.
  */
 export function uploadParametersFor(

@@ -1,6 +1,7 @@
-// Uploads and copies S3 objects in parts. Each part has a CRC32, and the request that completes the upload
-// has the *condition* `If-None-Match`, which prevents overwriting. Some services reject one or both, and
-// their errors differ too much to recognize them. So the uploader finds out by experiment:
+// Uploads and copies S3 objects. An object that fits into one part is a single PutObject, and a larger one is a
+// multipart upload. Each part has a CRC32, and the request that completes the upload has the *condition*
+// `If-None-Match`, which prevents overwriting. Some services reject one or both, and their errors differ too
+// much to recognize them. So the uploader finds out by experiment:
 //
 // 1. It retries the rejected request, because a temporary error proves nothing.
 // 2. It tries without the condition, or starts the upload again with MD5 instead of CRC32.
@@ -9,7 +10,15 @@
 // A wrong secret key fails in step 2 as well, so it never turns on a workaround. The errors for damaged data
 // and for an existing object are recognized, and never start an experiment.
 
-import type { CompletedPart, S3Client, UploadPartCommand } from '@aws-sdk/client-s3';
+import type {
+  $Command,
+  CompletedPart,
+  HeadObjectOutput,
+  S3Client,
+  S3ClientResolvedConfig,
+  ServiceInputTypes,
+  ServiceOutputTypes,
+} from '@aws-sdk/client-s3';
 import { inParallel } from '../../../base/async/parallel.ts';
 import { NEVER_ABORTED, timedOut, withTimeout } from '../../../base/async/timeout.ts';
 import type { ObjectKey } from '../../../base/object-key.ts';
@@ -17,6 +26,7 @@ import { hasCode, SnapshotError } from '../../../errors.ts';
 import type { DriverDeps, PutOptions } from '../../contract.ts';
 import { existsError } from '../../errors.ts';
 import {
+  combinePartChecksums,
   createCrc32,
   createMd5,
   createSha256,
@@ -83,7 +93,7 @@ interface UploaderDeps {
 interface UploadRequest extends PutOptions {
   readonly key: ObjectKey;
   readonly source: AsyncIterable<Buffer>;
-  /** These parameters, such as the storage class, are passed to CreateMultipartUpload. */
+  /** These parameters, such as the storage class, are passed to PutObject or CreateMultipartUpload. */
   readonly properties: object;
   /**
    * Receives what identifies the new object. It is called before the upload is completed, because the
@@ -141,11 +151,25 @@ export class Uploader {
     return new PartChecksums(this.#checksumMethod, () => partBytes);
   }
 
+  /** Returns the checksum that the service reports for an object, in the format of `checksum()`. */
+  checksumIn(head: HeadObjectOutput): string | undefined {
+    const method = this.#checksumMethod;
+    const reported = head[method.objectField];
+    if (!reported) return undefined;
+    const checksum = unquote(reported);
+    // After a PutObject, the service reports the checksum of the only part, without a number of parts.
+    return checksum.includes('-')
+      ? checksum
+      : combinePartChecksums([Buffer.from(checksum, method.encoding)], method);
+  }
+
   async put(request: UploadRequest, signal: AbortSignal): Promise<{ readonly tag: string | undefined }> {
     try {
-      const { copyOf } = request;
-      const tag = copyOf ? await this.#copy(request, copyOf, signal) : await this.#upload(request, signal);
-      return { tag };
+      const { copyOf, expectedSize = Number.POSITIVE_INFINITY } = request;
+      // A copy takes at least three requests, so a small object is uploaded again instead.
+      if (copyOf && expectedSize > equalPartsFor().partBytes)
+        return { tag: await this.#copy(request, copyOf, signal) };
+      return { tag: await this.#upload(request, signal) };
     } catch (error) {
       // Cloudflare R2 checks its bucket lock before our condition. Only an existing object can be locked, so
       // this error also means that the object exists.
@@ -181,12 +205,13 @@ export class Uploader {
     const isMd5Trial = this.#md5Trials.delete(key);
     const method = isMd5Trial ? CHECKSUM_METHODS.off : this.#checksumMethod;
     let hasStarted = false;
-    const addParts = (upload: OpenUpload) => {
+    const start = async () => {
+      const upload = await this.#startMultipart(request, method, signal);
       hasStarted = true;
-      return this.#uploadParts(upload, request, method, signal);
+      return upload;
     };
     try {
-      const tag = await this.#storeInParts(request, method, addParts, signal);
+      const tag = await this.#sendSource(request, method, start, signal);
       if (isMd5Trial) this.#keepMd5();
       return tag;
     } catch (error) {
@@ -196,10 +221,11 @@ export class Uploader {
       if (method === CHECKSUM_METHODS.off || !mightRejectHeader(error)) throw error;
       // If the operator has configured a checksum, report the error instead of falling back to MD5.
       if (this.#options.ChecksumAlgorithm ?? this.#options.ChecksumType) {
-        // Once the upload has started, the credentials are known to be valid. So a signature error is about
-        // the checksum header.
+        // If another request has worked, the credentials are valid. So a signature error is about the checksum
+        // header.
+        const canLogIn = async () => hasStarted || (await this.#deps.lookUp(key, signal)) !== 'unknown';
         const isAboutChecksum =
-          namesChecksum(error) || (hasStarted && hasName(error, 'SignatureDoesNotMatch'));
+          namesChecksum(error) || (hasName(error, 'SignatureDoesNotMatch') && (await canLogIn()));
         throw isAboutChecksum ? chosenChecksumError(method) : error;
       }
       this.#md5Trials.add(key);
@@ -213,31 +239,85 @@ export class Uploader {
     this.#checksumMethod = CHECKSUM_METHODS.off;
   }
 
-  async #uploadParts(
-    upload: OpenUpload,
-    { source, file, checksum, expectedSize }: UploadRequest,
+  /**
+   * Sends the source, and returns the ETag. Its size is unknown, so a multipart upload only starts when there
+   * turns out to be a second part. After a failure, that upload is aborted, so that the service deletes its parts.
+   */
+  async #sendSource(
+    request: UploadRequest,
     method: ChecksumMethod,
+    startMultipart: () => Promise<OpenUpload>,
     signal: AbortSignal,
-  ): Promise<CompletedPart[]> {
+  ): Promise<string | undefined> {
+    const { source, file, checksum, expectedSize, forcesMultipart } = request;
     const { partBytes, maxCount } = equalPartsFor(expectedSize);
     const partSums = checksum as PartChecksums;
     partSums.configure(method, partBytes);
-    const completed: CompletedPart[] = [];
+    const parts: CompletedPart[] = [];
+    let multipart: Promise<OpenUpload> | undefined;
+    let tagOfPut: string | undefined;
     let size = 0;
     const sendPart = async (part: Part, abortSignal: AbortSignal) => {
       size += part.length;
       // Parts beyond the maximum number of parts are not sent. Only their size is counted, so that the next
       // attempt knows the object's size, and can choose larger parts.
       if (part.number > maxCount) return;
-      const sum = partSums.of(part.number);
-      completed[part.number - 1] = await this.#uploadPart(upload, { ...part, sum }, method, abortSignal);
+      const summedPart = { ...part, sum: partSums.of(part.number) };
+      if (part.number === 1 && part.isLast && !forcesMultipart) {
+        tagOfPut = await this.#putObject(request, summedPart, method, abortSignal);
+        return;
+      }
+      multipart ??= startMultipart();
+      parts[part.number - 1] = await this.#uploadPart(await multipart, summedPart, method, abortSignal);
     };
-    // Without TLS, the signature of each request must cover its data. With TLS, we leave the data unsigned,
+    // Without TLS, the signature of each request must cover its data. With TLS, we leave the parts unsigned,
     // because signed data takes the server twice as long. A SHA-256 checksum already is the hash to sign.
     const needsSha256 = !this.#bucket.isConnectionSecure && method !== CHECKSUM_METHODS.SHA256;
-    await sendParts({ source, file, sizeOf: () => partBytes, needsSha256 }, sendPart, signal);
-    if (size > partBytes * maxCount) throw tooManyPartsError(size);
-    return completed;
+    try {
+      await sendParts({ source, file, sizeOf: () => partBytes, needsSha256 }, sendPart, signal);
+      if (!multipart) return tagOfPut;
+      if (size > partBytes * maxCount) throw tooManyPartsError(size);
+      return await this.#completeMultipart(request, { upload: await multipart, parts, method }, signal);
+    } catch (error) {
+      const upload = await multipart?.catch(() => undefined);
+      if (upload) await this.tryToAbort(upload);
+      throw error;
+    }
+  }
+
+  /**
+   * Stores an object with one request, and returns the ETag. The object is visible before the response shows
+   * whether the service has checked the CRC32, which Ceph 16 ignores. So the signature always covers the data.
+   * Adding an MD5 would not work everywhere, because some services only accept one checksum.
+   */
+  async #putObject(
+    request: UploadRequest,
+    part: SummedPart,
+    method: ChecksumMethod,
+    abortSignal: AbortSignal,
+  ): Promise<string | undefined> {
+    const sha256 = part.sha256 ?? (await hashPart(part, createSha256()));
+    const md5 = await hashPart(part, createMd5());
+    const input = {
+      ...request.properties,
+      ...(await this.#targetOf(request)),
+      ContentLength: part.length,
+      ChecksumAlgorithm: method.algorithm,
+      [method.partField]: part.sum.toString('base64'),
+      ...(this.#ignoresCrc32 && { ContentMD5: md5.toString('base64') }),
+    };
+    const complete: CompleteUpload = async (IfNoneMatch) => {
+      const { ETag, VersionId } = await this.#sendWithRetry((client) => {
+        const command = new this.#bucket.sdk.PutObjectCommand({ ...input, IfNoneMatch });
+        setPayload(command, part, sha256.toString('hex'));
+        return client.send(command, { abortSignal });
+      });
+      const tag = ETag ? unquote(ETag) : undefined;
+      request.onIdentity({ tag, version: VersionId });
+      return tag;
+    };
+    request.onIdentity({ tag: md5.toString('hex') });
+    return await this.#complete(request, complete, abortSignal);
   }
 
   /**
@@ -246,7 +326,7 @@ export class Uploader {
    */
   async #uploadPart(
     upload: OpenUpload,
-    part: Part & { readonly sum: Buffer },
+    part: SummedPart,
     method: ChecksumMethod,
     abortSignal: AbortSignal,
   ): Promise<CompletedPart> {
@@ -305,10 +385,15 @@ export class Uploader {
     partSums.configure(method, partBytes);
     const ranges = await measureParts({ source, file, sizeOf: () => partBytes }, signal);
     const parts = ranges.map((range) => ({ ...range, sum: partSums.of(range.number) }));
-    const copyWith = (copyMethod: ChecksumMethod) => {
-      const addParts = (upload: OpenUpload) =>
-        this.#copyParts(upload, { original, parts, method: copyMethod }, signal);
-      return this.#storeInParts(request, copyMethod, addParts, signal);
+    const copyWith = async (copyMethod: ChecksumMethod) => {
+      const upload = await this.#startMultipart(request, copyMethod, signal);
+      try {
+        const copied = await this.#copyParts(upload, { original, parts, method: copyMethod }, signal);
+        return await this.#completeMultipart(request, { upload, parts: copied, method: copyMethod }, signal);
+      } catch (error) {
+        await this.tryToAbort(upload);
+        throw error;
+      }
     };
     return await copyWith(method).catch((error: unknown) => {
       if (s3StatusOf(error) !== 400 || method === CHECKSUM_METHODS.off) throw error;
@@ -348,47 +433,51 @@ export class Uploader {
     return [...(await inParallel(parts, copyPart, abortSignal))];
   }
 
-  /**
-   * Starts a multipart upload, lets `addParts` fill it, completes it, and returns the ETag. The object only
-   * becomes visible at the end. After a failure, this aborts the upload, so that the service deletes its
-   * parts.
-   */
-  async #storeInParts(
+  async #targetOf({ key }: UploadRequest) {
+    return { ...this.#bucket.address, Key: key, ...(await this.#bucket.customerKey()) };
+  }
+
+  /** Starts a multipart upload. The caller must complete or abort it. */
+  async #startMultipart(
     request: UploadRequest,
     { algorithm: ChecksumAlgorithm }: ChecksumMethod,
-    addParts: (upload: OpenUpload) => Promise<CompletedPart[]>,
+    abortSignal: AbortSignal,
+  ): Promise<OpenUpload> {
+    // The customer-provided key is read only once, because all parts must be encrypted with the same key.
+    const target = await this.#targetOf(request);
+    const ChecksumType = ChecksumAlgorithm && this.#options.ChecksumType;
+    const input = { ...request.properties, ...target, ChecksumAlgorithm, ChecksumType };
+    const { UploadId } = await this.#sendWithRetry((client) =>
+      client.send(new this.#bucket.sdk.CreateMultipartUploadCommand(input), { abortSignal }),
+    );
+    return { ...target, UploadId };
+  }
+
+  async #completeMultipart(
+    request: UploadRequest,
+    { upload, parts: Parts, method }: FilledUpload,
     abortSignal: AbortSignal,
   ): Promise<string | undefined> {
-    const { sdk, address } = this.#bucket;
-    // The customer-provided key is read only once, because all parts must be encrypted with the same key.
-    const target = { ...address, Key: request.key, ...(await this.#bucket.customerKey()) };
-    const ChecksumType = ChecksumAlgorithm && this.#options.ChecksumType;
-    const createInput = { ...request.properties, ...target, ChecksumAlgorithm, ChecksumType };
-    const { UploadId } = await this.#sendWithRetry((client) =>
-      client.send(new sdk.CreateMultipartUploadCommand(createInput), { abortSignal }),
-    );
+    const { sdk } = this.#bucket;
+    const ChecksumType = method.algorithm && this.#options.ChecksumType;
+    const input = { ...upload, ChecksumType, MultipartUpload: { Parts } };
+    const complete: CompleteUpload = async (IfNoneMatch) => {
+      const { ETag, VersionId } = await this.#sendWithRetry((client) =>
+        client.send(new sdk.CompleteMultipartUploadCommand({ ...input, IfNoneMatch }), { abortSignal }),
+      );
+      const tag = tagOfUpload(ETag, Parts);
+      request.onIdentity({ tag, version: VersionId });
+      return tag;
+    };
+    request.onIdentity({ tag: tagOfUpload(undefined, Parts) });
+    return await this.#complete(request, complete, abortSignal);
+  }
 
-    const upload = { ...target, UploadId };
-    try {
-      const Parts = await addParts(upload);
-      const input = { ...upload, ChecksumType, MultipartUpload: { Parts } };
-      const complete: CompleteUpload = async (IfNoneMatch) => {
-        const { ETag, VersionId } = await this.#sendWithRetry((client) =>
-          client.send(new sdk.CompleteMultipartUploadCommand({ ...input, IfNoneMatch }), { abortSignal }),
-        );
-        const tag = tagOfUpload(ETag, Parts);
-        request.onIdentity({ tag, version: VersionId });
-        return tag;
-      };
-
-      request.onIdentity({ tag: tagOfUpload(undefined, Parts) });
-      if (request.replaces) return await complete(undefined);
-      if (this.#rejectsConditions) return await this.#completeAfterLookup(request, complete, abortSignal);
-      return await this.#completeIfMissing(request, complete, abortSignal);
-    } catch (error) {
-      await this.tryToAbort(upload);
-      throw error;
-    }
+  /** Sends the request that makes the object visible, and returns the ETag. */
+  async #complete(request: UploadRequest, complete: CompleteUpload, signal: AbortSignal) {
+    if (request.replaces) return await complete(undefined);
+    if (this.#rejectsConditions) return await this.#completeAfterLookup(request, complete, signal);
+    return await this.#completeIfMissing(request, complete, signal);
   }
 
   /**
@@ -446,6 +535,8 @@ export class Uploader {
   ): Promise<'header rejected' | 'false conflict'> {
     const claimsObjectExists = s3StatusOf(error) === 412;
     if (!claimsObjectExists && !mightRejectHeader(error)) throw error;
+    // A PutObject has both the condition and the checksum.
+    if (namesChecksum(error)) throw error;
     // The `check` command overwrites its probe on purpose, to see whether the service refuses. Skip the
     // lookup, because its `storage_exists` would look like a refusal by the service.
     if (skipsExistenceCheck && isNotImplemented(error)) return 'header rejected';
@@ -479,6 +570,14 @@ export class Uploader {
 
 type CompleteUpload = (condition: '*' | undefined) => Promise<string | undefined>;
 
+type SummedPart = Part & { readonly sum: Buffer };
+
+interface FilledUpload {
+  readonly upload: OpenUpload;
+  readonly parts: CompletedPart[];
+  readonly method: ChecksumMethod;
+}
+
 type CopiedPart = PartRange & { readonly sum: Buffer };
 
 interface CopyPlan {
@@ -510,7 +609,11 @@ function tooManyPartsError(size: number): SnapshotError {
  * Makes a command send this part. The SDK does not retry a command whose body is a stream. So the command has
  * no body, and each attempt gets a new stream in the last step before it is sent.
  */
-function setPayload(command: UploadPartCommand, part: Part, payloadHash: string): void {
+function setPayload<Input extends ServiceInputTypes, Output extends ServiceOutputTypes>(
+  command: $Command<Input, Output, S3ClientResolvedConfig, ServiceInputTypes, ServiceOutputTypes>,
+  part: Part,
+  payloadHash: string,
+): void {
   command.middlewareStack.add(
     (next) => (args) => {
       const { headers } = args.request as { readonly headers: Record<string, string> };

@@ -92,6 +92,17 @@ describe('S3', () => {
     expect(server.uploads.size).toBe(0);
   });
 
+  it.each([
+    ['was rejected', refuse(503, 'SlowDown')],
+    ['was interrupted', cut],
+    ['has succeeded, but without a response', loseResponse],
+  ])('stores a small object whose request %s', async (_, fault) => {
+    server.inject('put', fault);
+    await put(openS3(), 'snapshot');
+    expect(server.operations().filter((operation) => operation === 'put')).toHaveLength(2);
+    expect(String(server.objects.get(KEY))).toBe('snapshot');
+  });
+
   it('finds out that an object is missing, even if AWS denies access to it', async () => {
     const storage = openS3();
     for (const operation of ['head', 'get'] as const)

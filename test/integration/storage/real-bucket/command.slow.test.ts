@@ -49,7 +49,8 @@ describe('on MinIO', () => {
     const bucket = await createUsedBucket(minio, { hasVersions: true });
     const proxy = await startRecorder(minio.endpoint, namesBelow(bucket.name), (request) => {
       // The first three tests pass and leave their objects. The others cannot start an upload.
-      const isRefused = request.method === 'POST' && !/\/(probe|[1-3])\/snapshots\//.test(request.path);
+      const isRefused =
+        ['POST', 'PUT'].includes(request.method) && !/\/(probe|[1-3])\/snapshots\//.test(request.path);
       return isRefused
         ? refuse(request, `not for ${minio.accessKeyId} or ${minio.secretAccessKey}`)
         : passThrough(request);

@@ -20,7 +20,15 @@ import { adminClient, makeBucket, type S3Server } from '../../../support/servers
 import { newBucket, openBucket, s3Destination } from '../../../support/storage/buckets.ts';
 import { describeBucket } from '../../../support/storage/contract.ts';
 import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
-import { contentOf, KEY, keysOf, put, putWithAlias, RETRY } from '../../../support/storage/operations.ts';
+import {
+  contentOf,
+  KEY,
+  keysOf,
+  put,
+  putInParts,
+  putWithAlias,
+  RETRY,
+} from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 
 /**
@@ -99,11 +107,11 @@ describe('on Ceph', () => {
       ...destination,
       block: { ...destination.block, s3_endpoint: proxy.endpoint },
     });
-    await expect(put(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_mismatch' });
+    await expect(putInParts(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_mismatch' });
     expect(proxy.requests.map(({ operation }) => operation)).not.toContain('complete');
 
     proxy.rules = [firstOf('part', 1, corruptRequest)];
-    await put(storage, 'snapshot');
+    await putInParts(storage, 'snapshot');
     expect(String(await contentOf(storage))).toBe('snapshot');
   });
 
@@ -113,6 +121,18 @@ describe('on Ceph', () => {
     return s3Destination(ceph, bucket, { s3_object_lock: '30d', ...block });
   }
 
+  it('rejects a small object that was damaged on the way, and locks an intact one at once', async () => {
+    const proxy = await startReplayingProxy(ceph.endpoint, [firstOf('put', 1, corruptRequest)]);
+    const storage = storageForTest(await lockingDestination({ s3_endpoint: proxy.endpoint }));
+    await expect(put(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_mismatch' });
+    expect(proxy.requests.map(({ operation }) => operation)).toEqual(['head', 'put']);
+    expect(await keysOf(storage)).toEqual([]);
+
+    await put(storage, 'snapshot');
+    expect(proxy.requests.filter(({ query }) => query.has('retention'))).toEqual([]);
+    await expect(storage.delete(KEY, NEVER_ABORTED)).rejects.toMatchObject({ code: 'storage_locked' });
+  });
+
   it('sets the lock after each upload that needs one, and logs it once', async () => {
     const adaptations: string[] = [];
     const storage = storageForTest({
@@ -121,9 +141,9 @@ describe('on Ceph', () => {
     });
     const manifest = objectKey('snapshots/manifest.json');
     const catalog = objectKey('snapshots/catalog.json');
-    await put(storage, 'snapshot');
-    await put(storage, 'manifest', { key: manifest, role: 'manifest' });
-    await put(storage, 'catalog', { key: catalog, role: 'other' });
+    await putInParts(storage, 'snapshot');
+    await putInParts(storage, 'manifest', { key: manifest, role: 'manifest' });
+    await putInParts(storage, 'catalog', { key: catalog, role: 'other' });
 
     for (const key of [KEY, manifest])
       await expect(storage.delete(key, NEVER_ABORTED)).rejects.toMatchObject({ code: 'storage_locked' });
@@ -136,7 +156,7 @@ describe('on Ceph', () => {
     const destination = await lockingDestination({ s3_object_lock: undefined, s3_options });
     const adaptations: string[] = [];
     const storage = storageForTest({ ...destination, onAdapted: (text) => adaptations.push(text) });
-    await put(storage, 'snapshot');
+    await putInParts(storage, 'snapshot');
 
     await expect(storage.delete(KEY, NEVER_ABORTED)).rejects.toMatchObject({ code: 'storage_locked' });
     expect(adaptations).toEqual(['the service ignores the legal hold of an upload, setting it afterwards']);
@@ -149,7 +169,7 @@ describe('on Ceph', () => {
     });
     const proxy = await startReplayingProxy(ceph.endpoint, [losesResponse]);
     const storage = storageForTest(await lockingDestination({ s3_endpoint: proxy.endpoint }));
-    await put(storage, 'snapshot', { retries: RETRY });
+    await putInParts(storage, 'snapshot', { retries: RETRY });
 
     await expect(storage.delete(KEY, NEVER_ABORTED)).rejects.toMatchObject({ code: 'storage_locked' });
   });
@@ -171,7 +191,7 @@ describe('on Ceph', () => {
       admin.destroy();
     });
 
-    await put(storage, 'same');
+    await putInParts(storage, 'same');
 
     const latest = new HeadObjectCommand({ Bucket: String(destination.block.s3_bucket), Key: KEY });
     expect((await admin.send(latest)).ObjectLockMode).toBeUndefined();

@@ -9,6 +9,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { objectKey } from '../../../../src/base/object-key.ts';
 import { equalPartsFor } from '../../../../src/storage/parts.ts';
+import { probe } from '../../../../src/storage/probe/probe.ts';
 import {
   corruptRequest,
   firstOf,
@@ -27,10 +28,12 @@ import { newBucket, s3Destination } from '../../../support/storage/buckets.ts';
 import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
 import {
   contentOf,
+  fileOf,
   KEY,
   keysOf,
   PREFIX,
   put,
+  putInParts,
   putWithAlias,
   RETRY,
 } from '../../../support/storage/operations.ts';
@@ -44,6 +47,12 @@ const SECOND_KEY = objectKey('snapshots/second.snap');
 const USES_MD5 = 'the service rejects CRC32 checksums, using MD5 instead';
 const NO_CONDITIONS = 'the service rejects If-None-Match, so it cannot refuse to overwrite a file';
 const REJECTS_CRC32 = responsesTo('checksum', 'checksum of a part');
+
+/** The two ways to upload, with their first request, the one that has the data, and their last request. */
+const UPLOADS = [
+  { name: 'one request', upload: put, first: 'put', data: 'put', last: 'put' },
+  { name: 'parts', upload: putInParts, first: 'create', data: 'part', last: 'complete' },
+] as const;
 
 const server = await sharedSeaweedfs();
 
@@ -81,15 +90,57 @@ async function openService(
 const deniesReading: Rule = ({ operation }) =>
   ['head', 'get', 'list'].includes(operation) ? { status: 403, code: 'AccessDenied' } : undefined;
 
-describe('a service that rejects checksums', () => {
+describe('the requests of an upload', () => {
+  it.each([
+    [0, ['head', 'put', 'head']],
+    [5 * MIB, ['head', 'put', 'head']],
+    [5 * MIB + 1, ['head', 'create', 'part', 'part', 'complete', 'head']],
+  ])('of %i bytes are %j', async (size, operations) => {
+    const { storage, proxy } = await openService([]);
+    const content = CONTENT.subarray(0, size);
+    await put(storage, content, { file: fileOf(content) });
+    expect(proxy.requests.map(({ operation }) => operation)).toEqual(operations);
+  });
+
+  it('are one PutObject for the alias of a small snapshot', async () => {
+    const { storage, headersOf } = await openService([]);
+    expect(String(await putWithAlias(storage, Buffer.from('snapshot')))).toBe('snapshot');
+    expect([headersOf('put').length, headersOf('create').length]).toEqual([2, 0]);
+  });
+
+  it('include no PutObject if the source fails after its last byte', async () => {
+    const { storage, headersOf } = await openService([]);
+    const read = async function* () {
+      yield Buffer.from('snapshot');
+      throw new Error('damaged');
+    };
+    await expect(put(storage, '', { read })).rejects.toThrow('damaged');
+    expect(headersOf('put')).toEqual([]);
+  });
+
+  it.each([
+    'create',
+    'part',
+    'complete',
+  ])('include "%s" for a probe, because a large snapshot needs it', async (denied) => {
+    const denies: Rule = ({ operation }) =>
+      operation === denied ? { status: 403, code: 'AccessDenied' } : undefined;
+    const { storage } = await openService([denies]);
+    const probing = probe({ storage, prefix: PREFIX }, { name: 'probe' }, NEVER_ABORTED);
+    await expect(probing).rejects.toMatchObject({ code: 'storage_denied' });
+  });
+});
+
+describe.each(UPLOADS)('a service that rejects checksums, with $name', ({ upload, data, last }) => {
   it.each(REJECTS_CRC32)('gets MD5 in the same attempt, and from then on: $provider', async (response) => {
     const { storage, proxy, adaptations, headersOf } = await openService([replay(response)]);
-    expect(sha256Hex(await putWithAlias(storage, CONTENT))).toBe(sha256Hex(CONTENT));
+    const content = data === 'put' ? CONTENT.subarray(0, MIB) : CONTENT;
+    expect(sha256Hex(await putWithAlias(storage, content))).toBe(sha256Hex(content));
     expect(await storage.sweep(PREFIX, NEVER_ABORTED)).toEqual([]);
 
     proxy.requests.length = 0;
-    await put(storage, 'second', { key: SECOND_KEY });
-    expect(headersOf('part')).toMatchObject([{ 'content-md5': 'qfDmGhN9hqqdtTRl4IAWEg==' }]);
+    await upload(storage, 'second', { key: SECOND_KEY });
+    expect(headersOf(data)).toMatchObject([{ 'content-md5': 'qfDmGhN9hqqdtTRl4IAWEg==' }]);
     expect(JSON.stringify(proxy.requests)).not.toContain('x-amz-checksum');
     expect(adaptations).toEqual([USES_MD5]);
   });
@@ -97,20 +148,20 @@ describe('a service that rejects checksums', () => {
   it('gets MD5 if it only rejects the completion', async () => {
     const { storage, proxy, adaptations, headersOf } = await openService([]);
     const rejectsCompletion: Rule = ({ operation }) => {
-      const hasSentMd5 = headersOf('part').at(-1)?.['content-md5'];
-      return operation === 'complete' && !hasSentMd5 ? { status: 400, code: 'MalformedXML' } : undefined;
+      const hasSentMd5 = headersOf(data).at(-1)?.['content-md5'];
+      return operation === last && !hasSentMd5 ? { status: 400, code: 'MalformedXML' } : undefined;
     };
     proxy.rules = [rejectsCompletion];
-    await put(storage, 'snapshot');
+    await upload(storage, 'snapshot');
 
     expect(adaptations).toEqual([USES_MD5]);
-    expect(headersOf('complete').at(-1)).toMatchObject({ 'if-none-match': '*' });
+    expect(headersOf(last).at(-1)).toMatchObject({ 'if-none-match': '*' });
   });
 
   it('still rejects damaged data before it becomes visible', async () => {
-    const damagesParts: Rule = ({ operation }) => (operation === 'part' ? corruptRequest : undefined);
+    const damagesParts: Rule = ({ operation }) => (operation === data ? corruptRequest : undefined);
     const { storage, adaptations } = await openService([replay(REJECTS_CRC32[0]!), damagesParts]);
-    await expect(put(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_mismatch' });
+    await expect(upload(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_mismatch' });
     expect(await keysOf(storage)).toEqual([]);
     expect(adaptations).toEqual([]);
   });
@@ -119,7 +170,7 @@ describe('a service that rejects checksums', () => {
     const rules = responsesTo('checksum', 'checksum mode', 'condition').map(replay);
     const { storage, adaptations } = await openService(rules);
     const keys = ['a', 'b', 'c', 'd'].map((name) => objectKey(`snapshots/${name}.snap`));
-    await Promise.all(keys.map((key) => put(storage, key, { key })));
+    await Promise.all(keys.map((key) => upload(storage, key, { key })));
     expect(await keysOf(storage)).toEqual(keys);
     expect(adaptations.toSorted()).toEqual([USES_MD5, NO_CONDITIONS]);
   });
@@ -128,9 +179,9 @@ describe('a service that rejects checksums', () => {
     responsesTo('checksum mode'),
   )('is read back if it only rejects the HEAD: $provider', async (response) => {
     const { storage, proxy, adaptations, headersOf } = await openService([replay(response)]);
-    await put(storage, 'first');
+    await upload(storage, 'first');
     proxy.requests.length = 0;
-    await put(storage, 'second', { key: SECOND_KEY });
+    await upload(storage, 'second', { key: SECOND_KEY });
     expect([headersOf('head').length, headersOf('get').length]).toEqual([2, 1]);
     expect(adaptations).toEqual(['the service cannot report checksums, reading uploads back instead']);
   });
@@ -138,7 +189,7 @@ describe('a service that rejects checksums', () => {
   it.each(REJECTS_CRC32)('gets no other checksum than the configured one: $provider', async (response) => {
     const s3_options = { ChecksumAlgorithm: 'SHA256' };
     const { storage } = await openService([replay(response)], { s3_options });
-    await expect(put(storage, 'snapshot')).rejects.toMatchObject({
+    await expect(upload(storage, 'snapshot')).rejects.toMatchObject({
       code: 'storage_misconfigured',
       advice: expect.stringContaining('remove "ChecksumAlgorithm"'),
     });
@@ -148,55 +199,52 @@ describe('a service that rejects checksums', () => {
     responsesTo('trailing checksum'),
   )('needs no change if it rejects trailers: $provider', async (response) => {
     const { storage, proxy, adaptations } = await openService([replay(response)]);
-    await put(storage, CONTENT);
+    await upload(storage, CONTENT);
     // The same response to a request without a trailer means that the data is damaged.
-    proxy.rules = [({ operation }) => (operation === 'part' ? response : undefined)];
-    await expect(put(storage, 'x', { key: SECOND_KEY })).rejects.toMatchObject({ code: 'storage_mismatch' });
+    proxy.rules = [({ operation }) => (operation === data ? response : undefined)];
+    await expect(upload(storage, 'x', { key: SECOND_KEY })).rejects.toMatchObject({
+      code: 'storage_mismatch',
+    });
     expect(adaptations).toEqual([]);
   });
 });
 
-describe('the checksum and the condition', () => {
+describe.each(UPLOADS)('the checksum and the condition, with $name', ({ upload, first, data, last }) => {
   const invalid = { status: 400, code: 'InvalidArgument' };
 
   it.each<[string, () => Rule]>([
-    ['damaged data', () => firstOf('part', 3, corruptRequest)],
-    ['a mismatch on Garage', () => firstOf('part', 3, { status: 400, code: 'InvalidDigest' })],
-    ['an outage', () => firstOf('create', 1, { status: 503, code: 'SlowDown' })],
+    ['damaged data', () => firstOf(data, 3, corruptRequest)],
+    ['a mismatch on Garage', () => firstOf(data, 3, { status: 400, code: 'InvalidDigest' })],
+    ['an outage', () => firstOf(first, 1, { status: 503, code: 'SlowDown' })],
     ['one rejected HEAD', () => firstOf('head', 1, invalid)],
-    ['one rejected start', () => firstOf('create', 1, invalid)],
-    ['one rejected part', () => firstOf('part', 1, { status: 403, code: 'SignatureDoesNotMatch' })],
-    ['one rejected completion', () => firstOf('complete', 1, invalid)],
-    [
-      'a conflict with an object that was then deleted',
-      () => firstOf('complete', 1, { status: 412, code: 'X' }),
-    ],
+    ['one rejected start', () => firstOf(first, 1, invalid)],
+    ['one rejected part', () => firstOf(data, 1, { status: 403, code: 'SignatureDoesNotMatch' })],
+    ['one rejected completion', () => firstOf(last, 1, invalid)],
+    ['a conflict with an object that was then deleted', () => firstOf(last, 1, { status: 412, code: 'X' })],
   ])('stay in use after %s', async (_, makeRule) => {
     const { storage, adaptations, headersOf } = await openService([makeRule()]);
-    await put(storage, 'snapshot', { retries: RETRY });
-    for (const headers of headersOf('part')) expect(headers).toHaveProperty('x-amz-checksum-crc32');
-    for (const headers of headersOf('complete')) expect(headers).toHaveProperty('if-none-match');
+    await upload(storage, 'snapshot', { retries: RETRY });
+    for (const headers of headersOf(data)) expect(headers).toHaveProperty('x-amz-checksum-crc32');
+    for (const headers of headersOf(last)) expect(headers).toHaveProperty('if-none-match');
     expect(adaptations).toEqual([]);
   });
 
   it.each<S3Operation>([
-    'create',
-    'part',
-    'complete',
+    ...new Set([first, data, last]),
   ])('stay in use if "%s" also fails without them', async (rejected) => {
     const rejects: Rule = ({ operation }) => (operation === rejected ? invalid : undefined);
     const { storage, proxy, adaptations, headersOf } = await openService([rejects]);
-    await expect(put(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_misconfigured' });
+    await expect(upload(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_misconfigured' });
     proxy.rules = [];
-    await put(storage, 'snapshot');
-    expect(headersOf('part').at(-1)).toHaveProperty('x-amz-checksum-crc32');
-    expect(headersOf('complete').at(-1)).toHaveProperty('if-none-match');
+    await upload(storage, 'snapshot');
+    expect(headersOf(data).at(-1)).toHaveProperty('x-amz-checksum-crc32');
+    expect(headersOf(last).at(-1)).toHaveProperty('if-none-match');
     expect(adaptations).toEqual([]);
   });
 
   it('are not blamed for a wrong secret key', async () => {
     const { storage, adaptations } = await openService([], { secret_access_key: 'wrong' });
-    await expect(put(storage, 'snapshot')).rejects.toMatchObject({
+    await expect(upload(storage, 'snapshot')).rejects.toMatchObject({
       code: 'storage_login_failed',
       advice: expect.stringContaining('credentials'),
     });
@@ -209,15 +257,15 @@ describe('the checksum and the condition', () => {
     ["R2's lock", responsesTo('locked object')[0]],
   ])('protect an object that appears during the upload, if the response is %s', async (_, response) => {
     const { storage, proxy, adaptations, putAsOtherProcess } = await openService([]);
-    const putBeforeForwarding = async (exchange: Exchange) => {
+    const putBeforeResponding = async (exchange: Exchange) => {
       await putAsOtherProcess();
-      await passThrough(exchange);
+      await exchange.respond(404);
     };
     proxy.rules = [
-      firstOf('part', 1, putBeforeForwarding),
+      firstOf('head', 1, putBeforeResponding),
       ({ headers }) => (headers['if-none-match'] ? response : undefined),
     ];
-    await expect(put(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_exists' });
+    await expect(upload(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_exists' });
     expect(String(await contentOf(storage))).toBe('other');
     expect(adaptations).toEqual([]);
   });
@@ -225,14 +273,14 @@ describe('the checksum and the condition', () => {
   it('protect an existing object that the credentials cannot read', async () => {
     const { storage, proxy, adaptations, putAsOtherProcess } = await openService([deniesReading]);
     await putAsOtherProcess();
-    await expect(put(storage, 'snapshot')).rejects.toThrow();
+    await expect(upload(storage, 'snapshot')).rejects.toThrow();
     proxy.rules = [];
     expect(String(await contentOf(storage))).toBe('other');
     expect(adaptations).toEqual([]);
   });
 });
 
-describe('a service that rejects If-None-Match', () => {
+describe.each(UPLOADS)('a service that rejects If-None-Match, with $name', ({ upload, data, last }) => {
   // Google documents that its S3 API has no conditions for uploads in parts. We have no report of its
   // response.
   const assumedResponse = {
@@ -249,35 +297,39 @@ describe('a service that rejects If-None-Match', () => {
     assumedResponse,
   ])('gets uploads without it: $provider', async (response) => {
     const { storage, proxy, adaptations, headersOf } = await openService([replay(response)]);
-    await put(storage, 'first');
-    expect(headersOf('part')).toHaveLength(1);
-    await expect(put(storage, 'other')).rejects.toMatchObject({ code: 'storage_exists' });
+    await upload(storage, 'first');
+    expect(headersOf(data).filter((headers) => !headers['if-none-match'])).toHaveLength(1);
+    await expect(upload(storage, 'other')).rejects.toMatchObject({ code: 'storage_exists' });
     expect(String(await contentOf(storage))).toBe('first');
 
     proxy.requests.length = 0;
-    await put(storage, 'second', { key: SECOND_KEY });
-    expect(headersOf('complete')).toHaveLength(1);
+    await upload(storage, 'second', { key: SECOND_KEY });
+    expect(headersOf(last)).toHaveLength(1);
     expect(adaptations).toEqual([NO_CONDITIONS]);
   });
 
   it('keeps an object that appears during a later upload', async () => {
     const { storage, proxy, putAsOtherProcess } = await openService([replay(assumedResponse)]);
-    await put(storage, 'first', { key: SECOND_KEY });
-    const putBeforeForwarding = async (exchange: Exchange) => {
+    await upload(storage, 'first', { key: SECOND_KEY });
+    const putBeforeResponding = async (exchange: Exchange) => {
       await putAsOtherProcess();
-      await passThrough(exchange);
+      await (data === 'part' ? passThrough(exchange) : exchange.respond(404));
     };
-    proxy.rules = [firstOf('part', 1, putBeforeForwarding), replay(assumedResponse)];
-    await expect(put(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_exists' });
+    // A single request has no part, so the object appears right after the name was found to be free.
+    proxy.rules = [
+      firstOf(data === 'part' ? 'part' : 'head', 1, putBeforeResponding),
+      replay(assumedResponse),
+    ];
+    await expect(upload(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_exists' });
     expect(String(await contentOf(storage))).toBe('other');
   });
 
   it('gets it again in each upload if the credentials cannot look for the object', async () => {
     const { storage, proxy, putAsOtherProcess } = await openService([replay(assumedResponse)]);
-    await put(storage, 'first', { key: SECOND_KEY });
+    await upload(storage, 'first', { key: SECOND_KEY });
     await putAsOtherProcess();
     proxy.rules = [deniesReading];
-    await expect(put(storage, 'snapshot')).rejects.toThrow();
+    await expect(upload(storage, 'snapshot')).rejects.toThrow();
     proxy.rules = [];
     expect(String(await contentOf(storage))).toBe('other');
   });
@@ -398,15 +450,16 @@ describe('options', () => {
       };
     proxy.rules = [firstOf('part', 1, { status: 403, code: 'AccessDenied' }), acceptsAnyOwner];
     const ignore = () => undefined;
-    await put(storage, 'aborted').catch(ignore);
-    await put(storage, 'completed').catch(ignore);
+    await put(storage, 'small').catch(ignore);
+    await putInParts(storage, 'aborted').catch(ignore);
+    await putInParts(storage, 'completed').catch(ignore);
     await put(storage, 'copied', { copyOf: SECOND_KEY }).catch(ignore);
     await Promise.all([keysOf(storage), contentOf(storage), storage.sweep(PREFIX, NEVER_ABORTED)]);
     const versioned = await openService([acceptsAnyOwner], { s3_options }, true);
     await keysOf(versioned.storage);
 
     const requests = [...proxy.requests, ...versioned.proxy.requests];
-    expect(new Set(requests.map(({ operation }) => operation)).size).toBe(11);
+    expect(new Set(requests.map(({ operation }) => operation)).size).toBe(12);
     for (const { operation, headers } of requests)
       expect(headers, operation).toMatchObject({
         'x-amz-request-payer': 'requester',
@@ -414,52 +467,58 @@ describe('options', () => {
       });
     expect(headersOf('copy')).toMatchObject([{ 'x-amz-source-expected-bucket-owner': '123456789012' }]);
     expect(headersOf('complete')[0]).toMatchObject({ 'x-amz-checksum-type': 'COMPOSITE' });
-    expect(headersOf('create')[0]).toMatchObject({
-      expires: 'Tue, 01 Jan 2030 00:00:00 GMT',
-      'x-amz-meta-team': 'platform',
-    });
+    for (const { first } of UPLOADS)
+      expect(headersOf(first)[0]).toMatchObject({
+        expires: 'Tue, 01 Jan 2030 00:00:00 GMT',
+        'x-amz-meta-team': 'platform',
+      });
   });
 
-  it.each([
-    { s3_options: { ServerSideEncryption: 'AES256' }, headers: { 'x-amz-server-side-encryption': 'AES256' } },
-    {
-      s3_options: { SSEKMSKeyId: 'my-key' },
-      headers: {
-        'x-amz-server-side-encryption': 'aws:kms',
-        'x-amz-server-side-encryption-aws-kms-key-id': 'my-key',
+  describe.each(UPLOADS)('with $name', ({ upload, first }) => {
+    it.each([
+      {
+        s3_options: { ServerSideEncryption: 'AES256' },
+        headers: { 'x-amz-server-side-encryption': 'AES256' },
       },
-    },
-  ])('ask the service to encrypt every object: $s3_options', async ({ s3_options, headers }) => {
-    const { storage, headersOf } = await openService([() => ({ status: 403, code: 'AccessDenied' })], {
-      s3_options,
+      {
+        s3_options: { SSEKMSKeyId: 'my-key' },
+        headers: {
+          'x-amz-server-side-encryption': 'aws:kms',
+          'x-amz-server-side-encryption-aws-kms-key-id': 'my-key',
+        },
+      },
+    ])('ask the service to encrypt every object: $s3_options', async ({ s3_options, headers }) => {
+      const { storage, headersOf } = await openService([() => ({ status: 403, code: 'AccessDenied' })], {
+        s3_options,
+      });
+      for (const role of ['snapshot', 'manifest', 'other'] as const)
+        await expect(upload(storage, 'x', { role })).rejects.toThrow();
+      expect(headersOf(first)).toMatchObject([headers, headers, headers]);
     });
-    for (const role of ['snapshot', 'manifest', 'other'] as const)
-      await expect(put(storage, 'x', { role })).rejects.toThrow();
-    expect(headersOf('create')).toMatchObject([headers, headers, headers]);
-  });
 
-  it('only lock and hold snapshots and manifests', async () => {
-    const ObjectLockRetainUntilDate = '2099-01-01T00:00:00Z';
-    const s3_options = { ObjectLockRetainUntilDate, ObjectLockLegalHoldStatus: 'ON' };
-    const { storage, headersOf } = await openService([() => ({ status: 403, code: 'AccessDenied' })], {
-      s3_options,
+    it('only lock and hold snapshots and manifests', async () => {
+      const ObjectLockRetainUntilDate = '2099-01-01T00:00:00Z';
+      const s3_options = { ObjectLockRetainUntilDate, ObjectLockLegalHoldStatus: 'ON' };
+      const { storage, headersOf } = await openService([() => ({ status: 403, code: 'AccessDenied' })], {
+        s3_options,
+      });
+      for (const role of ['snapshot', 'manifest', 'other'] as const)
+        await expect(upload(storage, 'x', { role })).rejects.toThrow();
+      const locked = {
+        'x-amz-object-lock-mode': 'GOVERNANCE',
+        'x-amz-object-lock-retain-until-date': ObjectLockRetainUntilDate,
+        'x-amz-object-lock-legal-hold': 'ON',
+      };
+      expect(headersOf(first)).toMatchObject([locked, locked, {}]);
+      expect(JSON.stringify(headersOf(first)[2])).not.toContain('object-lock');
     });
-    for (const role of ['snapshot', 'manifest', 'other'] as const)
-      await expect(put(storage, 'x', { role })).rejects.toThrow();
-    const locked = {
-      'x-amz-object-lock-mode': 'GOVERNANCE',
-      'x-amz-object-lock-retain-until-date': ObjectLockRetainUntilDate,
-      'x-amz-object-lock-legal-hold': 'ON',
-    };
-    expect(headersOf('create')).toMatchObject([locked, locked, {}]);
-    expect(JSON.stringify(headersOf('create')[2])).not.toContain('object-lock');
-  });
 
-  it('leave out a lock whose date has passed, because the service would reject the snapshot', async () => {
-    const s3_options = { ObjectLockRetainUntilDate: '2020-01-01T00:00:00Z' };
-    const { storage, headersOf } = await openService([], { s3_options });
-    await put(storage, 'snapshot', { role: 'snapshot' });
-    expect(JSON.stringify(headersOf('create'))).not.toContain('object-lock');
+    it('leave out a lock whose date has passed, because the service would reject the snapshot', async () => {
+      const s3_options = { ObjectLockRetainUntilDate: '2020-01-01T00:00:00Z' };
+      const { storage, headersOf } = await openService([], { s3_options });
+      await upload(storage, 'snapshot', { role: 'snapshot' });
+      expect(JSON.stringify(headersOf(first))).not.toContain('object-lock');
+    });
   });
 
   it('cannot have a customer key that would pass an HTTP proxy without TLS', async () => {

@@ -105,7 +105,7 @@ export class FakeS3 {
     } else if (operation === 'part') {
       this.uploads.get(id)?.parts.set(Number(query.get('partNumber')), body);
       response.writeHead(200, { ETag: `"${createHash('md5').update(body).digest('hex')}"` }).end();
-    } else if (operation === 'complete' && this.refusesConditions && headers['if-none-match'] !== undefined) {
+    } else if (this.refusesConditions && headers['if-none-match'] !== undefined) {
       sendError(
         response,
         501,
@@ -114,6 +114,8 @@ export class FakeS3 {
       );
     } else if (operation === 'complete') {
       this.#complete(id, key, headers['if-none-match'] === '*', response);
+    } else if (operation === 'put') {
+      this.#put(key, body, headers['if-none-match'] === '*', response);
     } else if (operation === 'abort' || operation === 'delete') {
       if (operation === 'abort') this.uploads.delete(id);
       else this.objects.delete(key);
@@ -137,6 +139,15 @@ export class FakeS3 {
     } else {
       this.#sendObject(operation, key, response);
     }
+  }
+
+  #put(key: string, body: Buffer, isConditional: boolean, response: ServerResponse): void {
+    if (isConditional && this.honorsConditions && this.objects.has(key)) {
+      sendError(response, 412, 'PreconditionFailed');
+      return;
+    }
+    this.objects.set(key, body);
+    response.writeHead(200, { ETag: '"x"' }).end();
   }
 
   #complete(id: string, key: string, isConditional: boolean, response: ServerResponse): void {

@@ -5,6 +5,7 @@ import { type Exchange, passThrough } from '../../proxies/proxy.ts';
 import { proxyForTest } from '../../proxies/proxy-for-test.ts';
 
 export type S3Operation =
+  | 'put'
   | 'create'
   | 'part'
   | 'copy'
@@ -70,7 +71,7 @@ export function replay(response: S3Response): Rule {
     if (operation === 'part') sizes[Number(query.get('partNumber')) - 1] = Number(headers['content-length']);
     const triggers: Record<Trigger, boolean> = {
       checksum: hasChecksum,
-      'checksum of a part': hasChecksum && operation === 'part',
+      'checksum of a part': hasChecksum && (operation === 'part' || operation === 'put'),
       'checksum mode': 'x-amz-checksum-mode' in headers,
       'trailing checksum': 'x-amz-trailer' in headers,
       condition: 'if-none-match' in headers,
@@ -112,6 +113,7 @@ function operationOf({ method, query, incoming }: Exchange): S3Operation {
   if (query.has('uploadId')) return method === 'POST' ? 'complete' : 'abort';
   if (query.has('versions')) return 'versions';
   if (query.has('list-type')) return 'list';
+  if (query.get('x-id') === 'PutObject') return 'put';
   if (method === 'HEAD') return 'head';
   return method === 'DELETE' ? 'delete' : 'get';
 }

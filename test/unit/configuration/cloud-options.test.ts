@@ -17,7 +17,7 @@ it.each<[object, string]>([
   [google({ customTime: 'now' }), '"customTime" must be a time such as '],
   [azure({ tier: 'Glacier' }), '"tier" must be Hot, Cool, Cold, Archive or Smart'],
   [azure({ immutabilityPolicy: { expiresOn: UNTIL } }), '"immutabilityPolicy" must be {"expiriesOn": '],
-  [azure({ blobHTTPHeaders: { contentType: 'a/b' } }), '"blobHTTPHeaders" must be an object with any of '],
+  [azure({ blobHTTPHeaders: { contentType: 'a/b' } }), '"blobHTTPHeaders" must be an object such as '],
   [azure({ metadata: { year: 2026 } }), '"metadata" must be an object of strings'],
   [azure({ tags: { team: {} } }), '"tags" must be an object of strings'],
   [azure({}, { api_version: 'latest' }), 'api_version: must be a version of the Azure Storage API'],

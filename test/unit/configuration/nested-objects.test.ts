@@ -83,9 +83,24 @@ describe('an object inside a value', () => {
     expect(JSON.stringify(only.shown)).toContain('"customer_provided_key":"[secret]"');
   });
 
-  it('accepts every parameter of an upload to S3 in s3_options', async () => {
+  const WEB_PARAMETERS = [
+    'CacheControl',
+    'ContentDisposition',
+    'ContentEncoding',
+    'ContentLanguage',
+    'Expires',
+    'WebsiteRedirectLocation',
+  ];
+
+  it.each(WEB_PARAMETERS)('rejects %s in s3_options, which is meant for websites', async (name) => {
+    expect(await loadOrError(bucket({ s3_options: { [name]: 'x' } }))).toContain(name);
+  });
+
+  it('accepts every other parameter of an upload to S3 in s3_options', async () => {
     // The fifth element of the SDK's schema lists the names of the request's parameters.
-    const parameters = CreateMultipartUploadRequest$[4].filter((name) => name !== 'Bucket' && name !== 'Key');
+    const parameters = CreateMultipartUploadRequest$[4].filter(
+      (name) => !['Bucket', 'Key', ...WEB_PARAMETERS].includes(name),
+    );
     const s3_options = Object.fromEntries(parameters.map((name) => [name, null]));
     expect(await loadOrError(bucket({ s3_options }))).toMatchObject({ ignored: [] });
   });

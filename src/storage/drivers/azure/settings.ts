@@ -8,14 +8,6 @@ import {
 } from '../../../configuration/keys/key-definition.ts';
 import { OPTIONAL_FLAG, OPTIONAL_TEXT, optionalField } from '../../../configuration/keys/objects.ts';
 
-const HeadersSchema = v.strictObject({
-  blobCacheControl: OPTIONAL_TEXT,
-  blobContentDisposition: OPTIONAL_TEXT,
-  blobContentEncoding: OPTIONAL_TEXT,
-  blobContentLanguage: OPTIONAL_TEXT,
-  blobContentType: OPTIONAL_TEXT,
-});
-
 // Unknown fields are rejected, even in the nested objects, because the SDK would silently drop a misspelled
 // field.
 const OptionsSchema = v.strictObject({
@@ -28,8 +20,8 @@ const OptionsSchema = v.strictObject({
   clientId: OPTIONAL_TEXT,
   // The following options are passed to the SDK with the request that completes an upload.
   blobHTTPHeaders: optionalField(
-    HeadersSchema,
-    `an object with any of the keys ${Object.keys(HeadersSchema.entries).join(', ')}`,
+    v.strictObject({ blobContentType: OPTIONAL_TEXT }),
+    'an object such as {"blobContentType": "application/gzip"}',
   ),
   metadata: optionalField(v.record(v.string(), v.string()), 'an object of strings'),
   tags: optionalField(

@@ -19,9 +19,6 @@ const OptionsSchema = v.strictObject({
   userProject: OPTIONAL_TEXT,
   // The following options become the metadata of each object.
   acl: OPTIONAL_LIST,
-  cacheControl: OPTIONAL_TEXT,
-  contentDisposition: OPTIONAL_TEXT,
-  contentLanguage: OPTIONAL_TEXT,
   contentType: OPTIONAL_TEXT,
   contexts: optionalField(
     v.strictObject({ custom: v.record(v.string(), v.object({ value: v.string() })) }),

@@ -48,8 +48,9 @@ const REPLACED_BY_CUSTOMER_KEY = refusedField(
 );
 
 /**
- * `s3_options` has the parameters of CreateMultipartUpload. `RequestPayer` and `ExpectedBucketOwner` are also
- * sent with all other requests, and `ChecksumType` also with CompleteMultipartUpload.
+ * `s3_options` has the parameters of CreateMultipartUpload, except for those that are meant for web browsers
+ * and caches. `RequestPayer` and `ExpectedBucketOwner` are also sent with all other requests, and
+ * `ChecksumType` also with CompleteMultipartUpload.
  */
 const OptionsSchema = v.strictObject({
   // AWS has more algorithms, such as CRC32C, but the driver can only compute CRC32 and SHA256.
@@ -66,14 +67,9 @@ const OptionsSchema = v.strictObject({
   SSECustomerKeyMD5: REPLACED_BY_CUSTOMER_KEY,
   Tagging: OPTIONAL_TEXT,
   ACL: OPTIONAL_TEXT,
-  CacheControl: OPTIONAL_TEXT,
   ChecksumType: optionalField(v.picklist(['COMPOSITE', 'FULL_OBJECT']), 'COMPOSITE or FULL_OBJECT'),
-  ContentDisposition: OPTIONAL_TEXT,
-  ContentEncoding: OPTIONAL_TEXT,
-  ContentLanguage: OPTIONAL_TEXT,
   ContentType: OPTIONAL_TEXT,
   ExpectedBucketOwner: OPTIONAL_TEXT,
-  Expires: OPTIONAL_TIME,
   GrantFullControl: OPTIONAL_TEXT,
   GrantRead: OPTIONAL_TEXT,
   GrantReadACP: OPTIONAL_TEXT,
@@ -82,7 +78,6 @@ const OptionsSchema = v.strictObject({
   ObjectLockLegalHoldStatus: OPTIONAL_TEXT,
   ObjectLockRetainUntilDate: OPTIONAL_TIME,
   RequestPayer: optionalField(v.literal('requester'), '"requester"'),
-  WebsiteRedirectLocation: OPTIONAL_TEXT,
   BucketKeyEnabled: OPTIONAL_FLAG,
   Metadata: optionalField(v.record(v.string(), LineSchema), 'an object of strings'),
   ObjectLockEventHoldDurationDays: OPTIONAL_COUNT,

@@ -24,12 +24,10 @@ export function uploadParametersFor(
     ObjectLockEventHold,
     ObjectLockEventHoldDurationDays,
     ObjectLockEventHoldDurationYears,
-    Expires,
     ...otherOptions
   } = settings.s3_options ?? {};
   const commonParameters = {
     ...(otherOptions.SSEKMSKeyId && { ServerSideEncryption: 'aws:kms' }),
-    ...(Expires && { Expires: new Date(Expires) }),
     ...otherOptions,
   };
   // Only snapshots and manifests get a lock or a hold. Other objects, such as the catalog, are deleted or

@@ -172,14 +172,13 @@ describe('the options', () => {
   });
 
   it('give the headers, metadata and tags to uploads and to copies', async () => {
-    const blobHTTPHeaders = { blobContentType: 'application/gzip', blobCacheControl: 'no-store' };
+    const blobHTTPHeaders = { blobContentType: 'application/gzip' };
     const options = { blobHTTPHeaders, metadata: { team: 'platform' }, tags: { cost: 'vault' } };
     await putWithAlias(await openBehindProxy({ options }), Buffer.from('snapshot'));
     for (const key of [KEY, 'snapshots/latest.snap']) {
       const blob = azurite.service.getContainerClient(container_name).getBlobClient(key);
       expect({ ...(await blob.getProperties()), tags: (await blob.getTags()).tags }).toMatchObject({
         contentType: 'application/gzip',
-        cacheControl: 'no-store',
         metadata: { team: 'platform' },
         tags: { cost: 'vault' },
       });

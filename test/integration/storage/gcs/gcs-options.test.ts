@@ -46,9 +46,6 @@ it('only locks snapshots and manifests, so that the catalog and the alias can st
 it('gives the metadata and the key to uploads and to copies', async () => {
   const metadata = {
     acl: [{ entity: 'project-owners-1', role: 'OWNER' }],
-    cacheControl: 'no-store',
-    contentDisposition: 'attachment',
-    contentLanguage: 'en',
     contexts: { custom: { team: { value: 'platform' } } },
     customTime: '2026-01-01T00:00:00Z',
     metadata: { team: 'platform' },

@@ -431,7 +431,6 @@ describe('options', () => {
       RequestPayer: 'requester',
       ExpectedBucketOwner: '123456789012',
       ChecksumType: 'COMPOSITE',
-      Expires: '2030-01-01T00:00:00Z',
       Metadata: { team: 'platform' },
     };
     const { storage, proxy, headersOf } = await openService([], { s3_options });
@@ -469,7 +468,6 @@ describe('options', () => {
     expect(headersOf('complete')[0]).toMatchObject({ 'x-amz-checksum-type': 'COMPOSITE' });
     for (const { first } of UPLOADS)
       expect(headersOf(first)[0]).toMatchObject({
-        expires: 'Tue, 01 Jan 2030 00:00:00 GMT',
         'x-amz-meta-team': 'platform',
       });
   });

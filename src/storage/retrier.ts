@@ -6,7 +6,7 @@
 // beginning, and skips that part. That transfers some data twice, but works at every destination: restic cannot
 // read from an offset, and a file server cannot guarantee that a file is still the same.
 
-import { crc32 } from 'node:zlib';
+import { Fingerprint } from '../base/async/fingerprint.ts';
 import { pause } from '../base/time/clock.ts';
 import { SnapshotError, throwIfAborted } from '../errors.ts';
 import { isTransient } from './errors.ts';
@@ -109,14 +109,14 @@ interface StreamProgress<Part> {
 
 /**
  * Compares the skipped bytes with the delivered ones, so that the caller never gets a mix of two versions of a
- * replaced object. A CRC-32 is enough, because an attacker could as well store such a mix.
+ * replaced object.
  */
 export class DownloadProgress implements StreamProgress<Uint8Array> {
   readonly canResume = true;
   readonly #destination: string;
   readonly #key: string;
   #deliveredBytes = 0;
-  #deliveredSum = 0;
+  #delivered = new Fingerprint();
 
   constructor(destination: string, key: string) {
     this.#destination = destination;
@@ -125,19 +125,23 @@ export class DownloadProgress implements StreamProgress<Uint8Array> {
 
   async *skipDelivered(chunks: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
     let bytesToSkip = this.#deliveredBytes;
-    let skippedSum = 0;
+    const repeated = new Fingerprint();
+    // Comparing ends a fingerprint, so it takes a second one to continue beyond the skipped bytes.
+    const received = new Fingerprint();
     for await (const chunk of chunks) {
       const skipped = chunk.subarray(0, bytesToSkip);
       if (skipped.length > 0) {
-        skippedSum = crc32(skipped, skippedSum);
+        repeated.update(skipped);
+        received.update(skipped);
         bytesToSkip -= skipped.length;
-        if (bytesToSkip === 0 && skippedSum !== this.#deliveredSum) throw this.#changedError();
+        if (bytesToSkip === 0 && !repeated.equals(this.#delivered)) throw this.#changedError();
       }
 
       const rest = chunk.subarray(skipped.length);
       if (rest.length === 0) continue;
       this.#deliveredBytes += rest.length;
-      this.#deliveredSum = crc32(rest, this.#deliveredSum);
+      received.update(rest);
+      this.#delivered = received;
       yield rest;
     }
     if (bytesToSkip > 0) throw this.#changedError();

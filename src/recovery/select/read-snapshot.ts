@@ -1,5 +1,6 @@
 // Downloads one copy of a snapshot, verifies it, and reads its records.
 
+import { type Content, StreamHash } from '../../base/async/chunks.ts';
 import { formatMessage, SnapshotError, toExpectedError } from '../../errors.ts';
 import { type ArchiveSummary, verifyArchive } from '../../snapshot/archive/archive.ts';
 import { requireKnownContents } from '../../snapshot/archive/unknown-contents.ts';
@@ -7,8 +8,7 @@ import type { EmergencyKit } from '../../snapshot/barrier/emergency-kit.ts';
 import type { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
 import { openArchive } from '../../snapshot/encryption.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
-import { requireContent } from '../../snapshot/receive.ts';
-import type { Spool } from '../../snapshot/spool.ts';
+import { changedDataError, type Spool } from '../../snapshot/spool.ts';
 import { verifySnapshot } from '../../snapshot/verify.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
@@ -118,4 +118,14 @@ export function explainFault(
   const located = fault.reworded({ ...location, message: formatMessage(fault, location.subject) });
   if (!isDamage(fault)) return located;
   return located.reworded({ advice: 'use another copy, or an older snapshot with --before TIME' });
+}
+
+/**
+ * Yields chunks that are read from a spool, and throws at their end if the disk has returned other bytes than
+ * those that were verified.
+ */
+function requireContent(chunks: AsyncIterable<Uint8Array>, expected: Content) {
+  return new StreamHash().passThrough(chunks, ({ sha256 }) => {
+    if (sha256 !== expected.sha256) throw changedDataError();
+  });
 }

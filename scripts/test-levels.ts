@@ -12,6 +12,7 @@ export const CI_ROOT_TESTS = [
   'test/system/permissions/*.test.ts',
   'test/system/disks/*.test.ts',
   'test/integration/storage/s3/minio.slow.test.ts',
+  'test/e2e/security/s3-samples.slow.test.ts',
 ];
 
 /**

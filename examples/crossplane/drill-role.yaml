@@ -44,20 +44,20 @@ spec:
             "Sid": "ReadSnapshots",
             "Effect": "Allow",
             "Action": ["s3:GetObject", "s3:GetObjectVersion", "s3:GetObjectRetention"],
-            "Resource": "arn:aws:s3:::acme-vault-snapshots/vault/prod/*"
+            "Resource": "arn:aws:s3:::acme-vault-snapshots/raft_snapshots/*"
           },
           {
             "Sid": "ListSnapshots",
             "Effect": "Allow",
             "Action": ["s3:ListBucket", "s3:ListBucketVersions"],
             "Resource": "arn:aws:s3:::acme-vault-snapshots",
-            "Condition": { "StringLike": { "s3:prefix": "vault/prod/*" } }
+            "Condition": { "StringLike": { "s3:prefix": "raft_snapshots/*" } }
           },
           {
             "Sid": "RecordDrills",
             "Effect": "Allow",
             "Action": "s3:PutObject",
-            "Resource": "arn:aws:s3:::acme-vault-snapshots/vault/prod/manifests/drill-*"
+            "Resource": "arn:aws:s3:::acme-vault-snapshots/raft_snapshots/manifests/drill-*"
           },
           {
             "Sid": "UseBucketKey",

@@ -19,7 +19,7 @@ config:
   # Keep this the same as in values.yaml. The drill fails if a snapshot has been overdue for a day.
   frequency: 1h
   aws_storage:
-    s3_key_prefix: vault/prod
+    s3_key_prefix: raft_snapshots
   drill:
     # The drill must not reach this database. That proves that the network policy is enforced.
     probe: ['db.example.com:5432']

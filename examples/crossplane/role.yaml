@@ -52,21 +52,21 @@ spec:
               "s3:GetObjectRetention",
               "s3:GetObjectLegalHold"
             ],
-            "Resource": "arn:aws:s3:::acme-vault-snapshots/vault/prod/*"
+            "Resource": "arn:aws:s3:::acme-vault-snapshots/raft_snapshots/*"
           },
           {
             "Sid": "DeleteProbeVersions",
             "Effect": "Allow",
             "Action": "s3:DeleteObjectVersion",
-            "Resource": "arn:aws:s3:::acme-vault-snapshots/vault/prod/vault-snapshotd-probe-*"
+            "Resource": "arn:aws:s3:::acme-vault-snapshots/raft_snapshots/vault-snapshotd-probe-*"
           },
           {
             "Sid": "KeepSnapshotVersions",
             "Effect": "Deny",
             "Action": "s3:DeleteObjectVersion",
             "Resource": [
-              "arn:aws:s3:::acme-vault-snapshots/vault/prod/*.snap*",
-              "arn:aws:s3:::acme-vault-snapshots/vault/prod/manifests/*"
+              "arn:aws:s3:::acme-vault-snapshots/raft_snapshots/*.snap*",
+              "arn:aws:s3:::acme-vault-snapshots/raft_snapshots/manifests/*"
             ]
           },
           {
@@ -74,7 +74,7 @@ spec:
             "Effect": "Allow",
             "Action": ["s3:ListBucket", "s3:ListBucketVersions"],
             "Resource": "arn:aws:s3:::acme-vault-snapshots",
-            "Condition": { "StringLike": { "s3:prefix": "vault/prod/*" } }
+            "Condition": { "StringLike": { "s3:prefix": "raft_snapshots/*" } }
           },
           {
             "Sid": "FindUnfinishedUploads",

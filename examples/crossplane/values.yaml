@@ -10,7 +10,7 @@ config:
   frequency: 1h
   retain: { within: 14d, daily: 30, monthly: 6 }
   aws_storage:
-    s3_key_prefix: vault/prod
+    s3_key_prefix: raft_snapshots
     # The bucket has the same defaults. With these settings, the daemon also checks the lock and the key of each snapshot.
     s3_object_lock: 14d
     s3_options: { ServerSideEncryption: 'aws:kms', SSEKMSKeyId: alias/vault-snapshots }

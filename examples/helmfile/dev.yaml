@@ -3,6 +3,6 @@
 kubeContext: development
 frequency: 6h
 retain: { last: 8 }
-aws_storage: { s3_bucket: acme-dev-vault-snapshots, s3_region: eu-central-1, s3_key_prefix: vault/dev }
+aws_storage: { s3_bucket: acme-dev-vault-snapshots, s3_region: eu-central-1, s3_key_prefix: raft_snapshots }
 # This role needs the permissions in docs/policies/s3-daemon.json.
 role: arn:aws:iam::444455556666:role/vault-snapshotd

@@ -4,13 +4,13 @@ kubeContext: production
 # The drill uses this, too: it fails if a snapshot has been overdue for a day.
 frequency: 1h
 retain: { within: 14d, daily: 30, monthly: 6 }
-aws_storage: { s3_bucket: acme-vault-snapshots, s3_region: eu-central-1, s3_key_prefix: vault/prod }
+aws_storage: { s3_bucket: acme-vault-snapshots, s3_region: eu-central-1, s3_key_prefix: raft_snapshots }
 # This role needs the permissions in docs/policies/s3-daemon.json.
 role: arn:aws:iam::111122223333:role/vault-snapshotd
 
 drill:
   # This role needs the permissions in docs/policies/s3-read-only.json, and s3:PutObject for
-  # vault/prod/manifests/drill-*.
+  # raft_snapshots/manifests/drill-*.
   role: arn:aws:iam::111122223333:role/vault-snapshotd-drill
   serverImage: hashicorp/vault:1.21
   # The drill must not reach this database. That proves that the network policy is enforced.

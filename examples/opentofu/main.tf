@@ -10,7 +10,7 @@ terraform {
 
 locals {
   bucket = "acme-vault-snapshots"
-  prefix = "vault/prod"
+  prefix = "raft_snapshots"
   region = "eu-central-1"
   # The daemon's "retain" must keep snapshots at least this long.
   lock_days = 14

@@ -6,7 +6,7 @@ config:
   aws_storage:
     s3_bucket: acme-vault-snapshots
     s3_region: eu-central-1
-    s3_key_prefix: vault/prod
+    s3_key_prefix: raft_snapshots
     access_key_id: { file: /run/secrets/s3/access_key_id }
     secret_access_key: { file: /run/secrets/s3/secret_access_key }
 extraVolumes:

@@ -2,4 +2,4 @@
 # image and the bucket.
 image: { repository: registry.example.com/vault-snapshotd }
 config:
-  aws_storage: { s3_bucket: acme-vault-snapshots, s3_region: eu-central-1, s3_key_prefix: vault/prod }
+  aws_storage: { s3_bucket: acme-vault-snapshots, s3_region: eu-central-1, s3_key_prefix: raft_snapshots }

@@ -91,21 +91,22 @@ async function createFixture(policy: Policy, settings: Settings = {}, bucketKeys
   return await createProgramFixture(vault.address, role, {
     ...READABLE_LOG,
     local_storage: undefined,
-    aws_storage: { ...store, session_token, s3_key_prefix: 'vault/prod', ...bucketKeys },
+    aws_storage: { ...store, session_token, ...bucketKeys },
     ...settings,
   });
 }
 
 describe('the policies in docs/policies', () => {
-  const Key = 'vault/prod/raft_snapshot-1.snap';
+  const Key = 'raft_snapshots/raft_snapshot-1.snap';
   const REQUESTS = {
     create: () => new PutObjectCommand({ Bucket: bucket, Key: `${Key}.new`, Body: 'x', IfNoneMatch: '*' }),
     replace: () => new PutObjectCommand({ Bucket: bucket, Key, Body: 'x', IfNoneMatch: '*' }),
-    'create elsewhere': () => new PutObjectCommand({ Bucket: bucket, Key: 'vault/production/a', Body: 'x' }),
+    'create elsewhere': () =>
+      new PutObjectCommand({ Bucket: bucket, Key: 'raft_snapshots_other/a', Body: 'x' }),
     head: () => new HeadObjectCommand({ Bucket: bucket, Key }),
     read: () => new GetObjectCommand({ Bucket: bucket, Key }),
-    list: () => new ListObjectsV2Command({ Bucket: bucket, Prefix: 'vault/prod/' }),
-    'list versions': () => new ListObjectVersionsCommand({ Bucket: bucket, Prefix: 'vault/prod/' }),
+    list: () => new ListObjectsV2Command({ Bucket: bucket, Prefix: 'raft_snapshots/' }),
+    'list versions': () => new ListObjectVersionsCommand({ Bucket: bucket, Prefix: 'raft_snapshots/' }),
     'list everything': () => new ListObjectsV2Command({ Bucket: bucket }),
     'list elsewhere': () => new ListObjectsV2Command({ Bucket: bucket, Prefix: 'vault/' }),
     delete: () => new DeleteObjectCommand({ Bucket: bucket, Key }),

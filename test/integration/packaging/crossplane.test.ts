@@ -93,7 +93,7 @@ describe('the Crossplane example', () => {
         Sid: 'RecordDrills',
         Effect: 'Allow',
         Action: 's3:PutObject',
-        Resource: `arn:aws:s3:::${BUCKET.metadata.name}/vault/prod/manifests/drill-*`,
+        Resource: `arn:aws:s3:::${BUCKET.metadata.name}/raft_snapshots/manifests/drill-*`,
       },
       USE_BUCKET_KEY,
       {
@@ -117,7 +117,7 @@ describe('the Crossplane example', () => {
     ]);
     const { destinations } = await loadRenderedConfiguration(objects);
     expect(destinations).toMatchObject([
-      { settings: { s3_bucket: BUCKET.metadata.name, s3_region: REGION, s3_key_prefix: 'vault/prod/' } },
+      { settings: { s3_bucket: BUCKET.metadata.name, s3_region: REGION, s3_key_prefix: 'raft_snapshots/' } },
     ]);
     // Without `expires_after`, every snapshot that a lifecycle rule deletes would be reported as missing.
     const rules = findResource('BucketLifecycleConfiguration').spec.forProvider.rule as readonly {

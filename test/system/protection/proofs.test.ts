@@ -673,7 +673,7 @@ describe('the probes of earlier checks', () => {
     const bucket = await TestBucket.create(minio);
     const VersioningConfiguration = { Status: 'Enabled' } as const;
     await bucket.admin.send(new PutBucketVersioningCommand({ Bucket: bucket.name, VersioningConfiguration }));
-    const probe = { Bucket: bucket.name, Key: 'vault/prod/vault-snapshotd-probe-0123456789ab' };
+    const probe = { Bucket: bucket.name, Key: 'raft_snapshots/vault-snapshotd-probe-0123456789ab' };
     for (const Body of ['first', 'second']) await bucket.admin.send(new PutObjectCommand({ ...probe, Body }));
     await bucket.admin.send(new DeleteObjectCommand(probe));
     const { fixture, check } = await createProofHost(cluster, bucket.settings());

@@ -100,7 +100,7 @@ export class TestBucket {
 
   settings(keys: Settings = {}): Settings {
     return {
-      aws_storage: { ...bucketSettings(this.#server, this.name), s3_key_prefix: 'vault/prod', ...keys },
+      aws_storage: { ...bucketSettings(this.#server, this.name), s3_key_prefix: 'raft_snapshots', ...keys },
     };
   }
 
@@ -121,7 +121,7 @@ export class TestBucket {
 
   /** Returns all versions of probes, and their delete markers. */
   async probeVersions() {
-    const query = { Bucket: this.name, Prefix: 'vault/prod/vault-snapshotd-probe-' };
+    const query = { Bucket: this.name, Prefix: 'raft_snapshots/vault-snapshotd-probe-' };
     const { Versions = [], DeleteMarkers = [] } = await this.admin.send(new ListObjectVersionsCommand(query));
     return [...Versions, ...DeleteMarkers].map(({ Key, VersionId }) => ({
       Bucket: this.name,

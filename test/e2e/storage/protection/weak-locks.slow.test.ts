@@ -132,7 +132,7 @@ describe('the documentation', () => {
     ];
 
     for (const name of names) {
-      const Key = `vault/prod/${name}`;
+      const Key = `raft_snapshots/${name}`;
       const { VersionId } = await admin.send(new PutObjectCommand({ Bucket, Key, Body: 'data' }));
       await client.send(new DeleteObjectCommand({ Bucket, Key, VersionId })).catch(() => undefined);
       await client.send(new DeleteObjectsCommand({ Bucket, Delete: { Objects: [{ Key, VersionId }] } }));
@@ -141,7 +141,7 @@ describe('the documentation', () => {
     }
 
     const { Versions = [] } = await admin.send(new ListObjectVersionsCommand({ Bucket }));
-    expect(Versions.map(({ Key }) => Key)).toEqual(names.map((name) => `vault/prod/${name}`));
+    expect(Versions.map(({ Key }) => Key)).toEqual(names.map((name) => `raft_snapshots/${name}`));
   });
 });
 

@@ -31,7 +31,7 @@ export function findS3Samples(): S3Sample[] {
 
 /** A sample has the policies of the roles in its directory, or else those in docs/policies. */
 export function s3SamplesIn(path: string, text: string): S3Sample[] {
-  const destinations = [...text.matchAll(DESTINATION)].flatMap(([block, indent]): Settings | Settings[] => {
+  const destinations = [...text.matchAll(DESTINATION)].flatMap<Settings>(([block, indent]) => {
     return parse(block.replaceAll(new RegExp(`^${indent}`, 'gm'), '').replace(/,$/, '')).aws_storage;
   });
   return destinations.map((destination) => ({

@@ -150,14 +150,14 @@ describe('on Garage', () => {
     const bucket = await createUsedBucket(garage);
     const uploading = Promise.withResolvers<void>();
     const proxy = await startRecorder(garage.endpoint, namesBelow(bucket.name), (request) => {
-      // The second test never gets a response for its first part.
-      const isHeld = request.method === 'PUT' && request.path.includes('/2/snapshots/');
+      // The third test is the first with a multipart upload. It never gets a response for its parts.
+      const isHeld = request.method === 'PUT' && request.path.includes('/3/snapshots/');
       return isHeld ? uploading.resolve() : passThrough(request);
     });
     const command = startCommand([`s3://${bucket.name}`, '--endpoint', proxy.address], bucket.env);
     await Promise.race([uploading.promise, command.outcome]);
     const { objects, uploads } = await bucket.readState();
-    expect([objects.length, uploads.length]).toEqual([OTHER_KEYS.length + 1, 2]);
+    expect([objects.length, uploads.length]).toEqual([OTHER_KEYS.length + 2, 2]);
 
     command.child.kill('SIGINT');
 

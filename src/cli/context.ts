@@ -6,6 +6,8 @@ import type { DaemonSignals } from '../daemon/daemon.ts';
 import type { Result } from './result.ts';
 
 export const CONFIG_PATH = '/etc/vault.d/snapshot.json';
+/** This file is read instead of `CONFIG_PATH` if it exists. The user `vault` cannot replace it. */
+export const PRIVATE_CONFIG_PATH = '/etc/vault-snapshotd/snapshot.json';
 /**
  * The default configuration of the recovery commands. That file can contain unseal keys, so the daemon must
  * not be able to read it.

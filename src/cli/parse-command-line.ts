@@ -3,7 +3,7 @@ import type { Host } from '../base/host.ts';
 import { findNearestWord } from '../base/text/nearest.ts';
 import { VERSION } from '../base/version.ts';
 import { SnapshotError } from '../errors.ts';
-import { CONFIG_PATH, type ParsedCommand } from './context.ts';
+import { type ParsedCommand } from './context.ts';
 import { createProgram } from './program.ts';
 
 /**
@@ -86,7 +86,7 @@ function withConfigArgument(command: ParsedCommand, program: Command): ParsedCom
   const [path] = command.args;
   if (command.name !== 'daemon' || path === undefined) return command;
   if (!/[/.]/.test(path)) throw unknownCommandError(path, program);
-  if (command.flags.config !== CONFIG_PATH)
+  if (command.flags.config !== undefined)
     throw new SnapshotError('usage', `two configuration files: ${path} and ${command.flags.config}`);
   return { ...command, args: [], flags: { ...command.flags, config: path } };
 }

@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { isFileSystemError } from '../../base/file-system.ts';
 import type { Host } from '../../base/host.ts';
@@ -10,20 +10,29 @@ import {
   type ConfiguredClusters,
   load,
 } from '../../configuration/load.ts';
+import { envFileOf } from '../../configuration/parse/layers.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { DriverDefinition } from '../../storage/contract.ts';
 import { DRIVERS } from '../../storage/drivers/drivers.ts';
-import { CONFIG_PATH, type CommandContext, type Flags, RECOVERY_CONFIG_PATH } from '../context.ts';
+import {
+  CONFIG_PATH,
+  type CommandContext,
+  type Flags,
+  PRIVATE_CONFIG_PATH,
+  RECOVERY_CONFIG_PATH,
+} from '../context.ts';
 import { handlesKeys } from '../program.ts';
 import { readInheritedDistrust } from '../root/inherited-distrust.ts';
 
 /**
- * Returns the path of the configuration file: the JSON file, or the YAML file if only that exists. If the
- * default file of the recovery commands does not exist, they use the daemon's configuration file.
+ * Returns the path of the configuration file: the JSON file, or the YAML file if only that exists. Without
+ * `--config`, the daemon's file in /etc/vault-snapshotd wins over that in /etc/vault.d. If the default file of
+ * the recovery commands does not exist, they use the daemon's file.
  */
-export function findConfig({ config = CONFIG_PATH }: Flags): string {
-  const paths = config === RECOVERY_CONFIG_PATH ? [RECOVERY_CONFIG_PATH, CONFIG_PATH] : [config];
+export function findConfig({ config }: Flags): string {
+  const paths = config === undefined ? [] : [config];
+  if (config === undefined || config === RECOVERY_CONFIG_PATH) paths.push(PRIVATE_CONFIG_PATH, CONFIG_PATH);
   const candidates = paths.flatMap((path) => [path, path.replace(/json$/, 'yaml')]);
   return candidates.find((path) => existsSync(path)) ?? paths.at(-1)!;
 }
@@ -62,7 +71,7 @@ export async function loadConfiguration(
   const isForRuns = SNAPSHOT_COMMANDS.includes(name);
   const path = findConfig(flags);
   // systemd sets CREDENTIALS_DIRECTORY for the service. In a shell, it is not set, so default to the
-  // directory where `init` writes the credentials. For a configuration in /etc/vault.d, that is
+  // directory where the credentials usually are. For a configuration in /etc/vault.d, that is
   // /etc/vault-snapshotd, which only root can change. For any other configuration, it is the directory of the
   // configuration file.
   const isServiceConfig = dirname(resolve(path)) === dirname(CONFIG_PATH);
@@ -73,28 +82,50 @@ export async function loadConfiguration(
     isForRuns,
     clock: host.clock,
     ...overrides,
-  }).catch((error: unknown) => refuseUntrustedFile(withAccessAdvice(withRecoveryAdvice(error, flags), host)));
+  }).catch((error: unknown) =>
+    refuseUntrustedFile(withAccessAdvice(withMissingFileAdvice(error, flags), host)),
+  );
 
   if (isForRuns) configured.clusters.forEach(rejectRecoveryKeys);
   const clusters = configured.clusters.map((cluster) => ({
     ...cluster,
-    warnings: [...findHiddenConfig(path, cluster.files), ...cluster.warnings],
+    warnings: [
+      ...findHiddenConfig(path, cluster.files),
+      ...findIgnoredDefaults(path, cluster.files),
+      ...cluster.warnings,
+    ],
   }));
   return { ...configured, clusters };
 }
 
 /**
- * Changes the advice of a "no such file" error, if a recovery command finds no configuration. The default
- * advice is to run `init`, which sets up a daemon. A recovery only needs Vault's URL and the destination.
+ * Changes the advice of a "no such file" error, if there is no default configuration. The usual advice is to run
+ * `init`, which sets up a daemon. But an ordinary user cannot see whether that has been done, and a recovery only
+ * needs Vault's URL and the destination.
  */
-function withRecoveryAdvice(error: unknown, flags: Flags): unknown {
+function withMissingFileAdvice(error: unknown, flags: Flags): unknown {
   const isMissing = error instanceof SnapshotError && isFileSystemError(error.cause, 'ENOENT');
-  if (!isMissing || flags.config !== RECOVERY_CONFIG_PATH || existsSync(findConfig(flags))) return error;
+  if (!isMissing || existsSync(findConfig(flags))) return error;
+  const isRecovery = flags.config === RECOVERY_CONFIG_PATH;
+  if ((isRecovery || flags.config === undefined) && isPrivateDirectoryClosed())
+    return error.reworded({
+      advice: `run this command with sudo to look in ${dirname(PRIVATE_CONFIG_PATH)}, or set the path with --config FILE`,
+    });
+  if (!isRecovery) return error;
   return error.reworded({
     advice:
       `write Vault's URL and the destination to ${RECOVERY_CONFIG_PATH}, ` +
       'or set the path with --config FILE (docs/recover.md#where-to-run-the-commands)',
   });
+}
+
+function isPrivateDirectoryClosed(): boolean {
+  try {
+    statSync(PRIVATE_CONFIG_PATH);
+    return false;
+  } catch (error) {
+    return isFileSystemError(error, 'EACCES');
+  }
 }
 
 /**
@@ -125,6 +156,22 @@ function findHiddenConfig(path: string, filesRead: readonly string[]): readonly 
   if (!existsSync(twin) || filesRead.includes(twin)) return [];
   const fix = 'put all settings into one of the two files, and remove the other one';
   return [{ code: 'config_invalid', message: `${yaml}: hidden by ${json}`, fix }];
+}
+
+/**
+ * Warns about the files in /etc/vault.d that have no effect, because the configuration is in /etc/vault-snapshotd.
+ * These warnings have no code, so that the user `vault` cannot make `check` or a reload fail by creating a file.
+ */
+function findIgnoredDefaults(path: string, filesRead: readonly string[]): readonly ConfigurationWarning[] {
+  if (!isPrivateConfig(path)) return [];
+  const fix = `move the settings that you need to ${dirname(path)}, and remove this file`;
+  return [findConfig({ config: CONFIG_PATH }), envFileOf(CONFIG_PATH)]
+    .filter((file) => existsSync(file) && !filesRead.includes(file))
+    .map((file) => ({ message: `${file}: ignored, because ${path} exists`, fix }));
+}
+
+export function isPrivateConfig(path: string): boolean {
+  return path.replace(/yaml$/, 'json') === PRIVATE_CONFIG_PATH;
 }
 
 /**

@@ -19,7 +19,7 @@ import { findUntrustedFile } from '../../configuration/load.ts';
 import { findDaemonAccount, isServiceFile } from '../../configuration/service.ts';
 import { type Distrust, explainDistrust } from '../../configuration/untrusted-file.ts';
 import { findConfig, sourceOf } from '../clusters/load-configuration.ts';
-import { CONFIG_PATH, type Flags, type ParsedCommand, RECOVERY_CONFIG_PATH } from '../context.ts';
+import { type Flags, type ParsedCommand, RECOVERY_CONFIG_PATH } from '../context.ts';
 import { handlesKeys } from '../program.ts';
 import { passOnDistrust } from './inherited-distrust.ts';
 import { runAsService } from './run-as-service.ts';
@@ -58,7 +58,7 @@ export async function dropRoot(command: ParsedCommand, host: Host): Promise<numb
 
 /** Returns the first file that a recovery would refuse, if it used the same `--config` as this command. */
 export async function findFileThatRecoveriesRefuse(flags: Flags, host: Host): Promise<Distrust | undefined> {
-  const isDefault = (flags.config ?? CONFIG_PATH) === CONFIG_PATH;
+  const isDefault = findConfig(flags) === findConfig({});
   const untrusted = await findFirstUntrusted(
     findConfig(isDefault ? { config: RECOVERY_CONFIG_PATH } : flags),
     host,

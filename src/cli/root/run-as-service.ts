@@ -8,7 +8,7 @@ import { selectSettingVariables } from '../../configuration/keys/variables.ts';
 import { buildServiceCommand, SERVICE_UNIT } from '../../configuration/service.ts';
 import { SnapshotError } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
-import { CONFIG_PATH, type ParsedCommand } from '../context.ts';
+import { type ParsedCommand } from '../context.ts';
 
 /** Exit codes from this value up mean that systemd could not start the command. */
 const FIRST_SYSTEMD_EXIT_CODE = 200;
@@ -63,8 +63,7 @@ export async function runAsService(
  * get. A daemon without a terminal is the service itself.
  */
 function doesServiceWork({ name, args, flags }: ParsedCommand, host: Host): boolean {
-  const isServiceConfig =
-    findConfig(flags) === findConfig({ config: CONFIG_PATH }) && selectSettingVariables(host.env).size === 0;
+  const isServiceConfig = findConfig(flags) === findConfig({}) && selectSettingVariables(host.env).size === 0;
   const isService = name === 'daemon' && !(flags.once || flags.reload || host.isStdinTerminal);
   const namesFile = args.some((word) => word.includes('/'));
   return SERVICE_COMMANDS.has(name) && isServiceConfig && !isService && !namesFile;

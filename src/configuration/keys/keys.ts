@@ -62,7 +62,7 @@ const AuthOptionsSchema = v.strictObject({
   vmss_name: OPTIONAL_TEXT,
 });
 
-/** The name of the systemd credential under which the command `init` saves the signing key. */
+/** The name of the file in which the command `init` saves the signing key. */
 export const SIGNING_CREDENTIAL = 'snapshot-signing-key';
 
 /** The general keys, which are all keys outside the destinations. */

@@ -5,7 +5,7 @@ import { toShellWord } from '../../base/text/shell-word.ts';
 import { findGroupName } from '../../base/users/accounts.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
-import { findDaemonAccount } from '../service.ts';
+import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY } from '../service.ts';
 
 /**
  * Reads a file that is part of a configuration. Throws `UntrustedFile` if anyone besides `trustedUsers`
@@ -32,7 +32,7 @@ async function adviceFor(path: string, cause: unknown): Promise<string> {
   // do that automatically: the owner of the directory could give any of root's files there this name, and the
   // service would get access to that file.
   const target = isFileSystemError(cause, 'EACCES') ? await findRealPath(path) : undefined;
-  if (target?.startsWith('/etc/vault.d/'))
+  if (target !== undefined && isServiceFile(target))
     return `to let the service read it, run this as root: ${await commandToShareWithService(target)}`;
   return "check that the daemon's user can read it";
 }
@@ -55,7 +55,7 @@ export async function commandToShareWithService(path: string): Promise<string> {
   const daemon = await findDaemonAccount();
   const group = daemon ? toShellWord(await findGroupName(daemon.gid)) : 'vault-snapshotd';
   const share = (file: string) => `chgrp -h ${group} ${toShellWord(file)} && chmod 0640 ${toShellWord(file)}`;
-  if (dirname(path) === '/etc/vault.d') return share(path);
+  if (['/etc/vault.d', PRIVATE_DIRECTORY].includes(dirname(path))) return share(path);
   const directory = toShellWord(dirname(path));
   return `cd -P ${directory} && [ "$PWD" = ${directory} ] && ${share(`./${basename(path)}`)}`;
 }

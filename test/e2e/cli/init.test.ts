@@ -11,12 +11,19 @@ import { ROOT } from '../../support/repository/root.ts';
 import { serverBinary, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
 import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
-it('generates a working configuration with "init" and prints the commands that prepare Vault', async () => {
+it.each([
+  { cli: 'vault', hasKvVersion1: false },
+  { cli: 'bao', hasKvVersion1: true },
+])('generates a working configuration with "init", and a script that prepares Vault: %j', async ({
+  cli,
+  hasKvVersion1,
+}) => {
   const vault = await vaultForTest();
+  if (hasKvVersion1) await vault.write('sys/mounts/secret', { type: 'kv' });
   const directory = await scratchDirectory();
   const bin = join(directory, 'bin');
   await mkdir(bin);
-  for (const name of ['vault', 'bao']) await symlink(await serverBinary(TESTED_SERVER), join(bin, name));
+  await symlink(await serverBinary(TESTED_SERVER), join(bin, cli));
   await symlink(join(ROOT, 'bin/vault-snapshotd'), join(bin, 'vault-snapshotd'));
   const out = join(directory, 'vault d');
   const destination = join(directory, 'snapshots');
@@ -35,21 +42,15 @@ it('generates a working configuration with "init" and prints the commands that p
     PATH: `${bin}:${dirname(process.execPath)}:/usr/bin:/bin`,
     HOME: directory,
     STATE_DIRECTORY: join(directory, 'state'),
-    VAULT_ADDR: vault.address,
     VAULT_TOKEN: vault.rootToken,
   };
-  // Paste the printed commands into a shell, except for those that set up and start the systemd service.
-  const [steps = ''] = output.stderr.split('# Start it:');
-  const serviceSteps = /^# Prepare the systemd service[^#]*/m;
-  expect(serviceSteps.exec(steps)?.[0]).toContain(`-g vault-snapshotd ${destination}\n`);
-  const input = steps.replace(serviceSteps, '');
+  const input = output.stderr;
   const pasted = spawnSync('sh', ['-e'], { input, encoding: 'utf8', cwd: directory, env });
   expect(pasted).toMatchObject({
     status: 0,
     stdout: expect.stringMatching(/^local +ok +wrote, listed, read and deleted/m),
   });
   const onceArgs = ['--once', '--config', join(out, 'snapshot.json')];
-  const credentials = { CREDENTIALS_DIRECTORY: out, STATE_DIRECTORY: env.STATE_DIRECTORY };
-  expect(await runProgram(onceArgs, credentials)).toMatchObject({ code: 0 });
+  expect(await runProgram(onceArgs, { STATE_DIRECTORY: env.STATE_DIRECTORY })).toMatchObject({ code: 0 });
   expect(await snapshotsIn(destination)).toHaveLength(1);
 });

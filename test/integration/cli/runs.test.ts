@@ -506,13 +506,13 @@ describe('init', () => {
       runCommand(['init', 'local', `path=${join(out, 'snaps')}`, '--out', out, ...extraArgs]);
     const { code, stdout, stderr } = await init();
     expect(code).toBe(0);
-    const files = ['snapshot-policy.hcl', 'snapshot-signing-key', 'snapshot-unit.conf', 'snapshot.json'];
+    const files = ['create-role.sh', 'snapshot-policy.hcl', 'snapshot-signing-key', 'snapshot.json'];
     expect((await readdir(out)).sort()).toEqual(files);
     for (const file of files) expect(stdout).toContain(join(out, file));
-    expect(stderr).toContain('vault policy write vault-snapshotd');
-    expect(await readFile(join(out, 'snapshot-unit.conf'), 'utf8')).toContain(`ReadWritePaths=${out}/snaps`);
+    expect(stderr).toContain(`\n${out}/create-role.sh\n`);
 
-    for (const name of ['snapshot-role-id', 'snapshot-secret-id']) await writeFile(join(out, name), SECRET);
+    for (const name of ['snapshot-role-id', 'snapshot-secret-id'])
+      await writeFile(join(out, name), SECRET, { mode: 0o600 });
     const config = join(out, 'snapshot.json');
     const checked = await runCommand(['check', '--offline', '--config', config]);
     expect(checked).toMatchObject({ code: 0, stderr: '' });
@@ -524,7 +524,6 @@ describe('init', () => {
       stderr: expect.stringContaining('replace it with --force'),
     });
 
-    // Without systemd, credentials are read from the directory of the configuration.
     const vault = await startFakeLeader({
       'auth/approle/login': ok({ auth: { client_token: SECRET, lease_duration: 0, renewable: false } }),
     });
@@ -532,13 +531,6 @@ describe('init', () => {
     expect(await readFile(join(out, 'snapshot-signing-key'), 'utf8')).toBe(key);
     const snapshotResult = await runCommand(['snapshot', '--config', config]);
     expect(snapshotResult).toMatchObject({ code: 0, stdout: expect.stringContaining(join(out, 'snaps')) });
-  });
-
-  it('only lets the service write to a directory on this host', async () => {
-    const out = await scratchDirectory();
-    const remote = ['host=nas.example', 'user=snapshots', 'path=/vault'];
-    expect((await runCommand(['init', 'sftp', ...remote, '--out', out])).code).toBe(0);
-    expect(await readFile(join(out, 'snapshot-unit.conf'), 'utf8')).not.toContain('ReadWritePaths=');
   });
 
   it('reports that it cannot write to the directory', async () => {

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { expect, it } from 'vitest';
+import { beforeAll, expect, it } from 'vitest';
 import { until } from '../../support/helpers/wait.ts';
 import { type Block, blocksOf, missingLines } from '../../support/repository/docs-blocks.ts';
 import { ROOT } from '../../support/repository/root.ts';
@@ -16,30 +16,55 @@ const README = readFileSync(join(ROOT, 'README.md'), 'utf8');
 const RECOVERY_POLICY = `path "secret/data/team/db" { capabilities = ["create", "read", "update"] }
 path "secret/metadata/team/db" { capabilities = ["create", "read", "update"] }`;
 
+const [INSTALL, GENERATE, COPY, ...CHECK_AND_START] = blocksOf(README).filter(
+  ({ notRun }) => notRun === undefined,
+);
+const [BUILD = '', ...INSTALL_COMMANDS] = INSTALL!.commands.split('\n');
+const PLACEHOLDERS = {
+  '<CA file>': CA_FILE,
+  '<bucket>': BUCKET,
+  '<region>': 'eu-central-1',
+  '<node>': 'vault-2',
+};
+
+/** Stands in for ssh. This host plays the other node, too, so it first loses everything that `init` has written. */
+const SSH = `#!/bin/sh -e
+cat >/tmp/input
+sudo rm -r /etc/vault-snapshotd
+sudo install -d -m 0700 /etc/vault-snapshotd
+shift
+"$@" </tmp/input
+`;
+
+// The README allows building on another host. The booted one has neither npm nor a network.
+beforeAll(async () => void (await promisify(execFile)('sh', ['-c', BUILD], { cwd: ROOT })));
+
 it('leads from a clone to a healthy daemon that logs no warnings', async () => {
-  const [install, createRole, ...remaining] = blocksOf(README).filter(({ notRun }) => notRun === undefined);
-  const [build = '', ...installCommands] = install!.commands.split('\n');
-  // The README allows building on another host. The booted one has neither npm nor a network.
-  const [host] = await Promise.all([
-    ReadmeHost.boot(),
-    promisify(execFile)('sh', ['-c', build], { cwd: ROOT }),
-  ]);
-  await host.copyCheckout();
-  await host.must(installCommands.join('\n'));
+  const host = await bootAndInstall();
   // This needs a host without any configuration. A recovery needs no daemon, so its fix is not `init`.
   expect(await host.must('sudo vault-snapshotd diff 1d 2>&1 || true')).toContain(
     "fix: write Vault's URL and the destination to /etc/vault-snapshotd/recovery.json",
   );
 
-  await writeConfiguration(host, await follow(host, createRole!));
-  await followAdviceAboutVariables(host);
-  for (const block of remaining) await follow(host, block);
+  const token = await host.must('printf %s "$VAULT_TOKEN"');
+  const terminal = host.openTerminal(`set -e; umask 077; ${fill(GENERATE!.commands)}`);
+  await terminal.until('Your Vault token: ');
+  terminal.type(`${token}\n`);
+  expect(await terminal.ended, terminal.screen).toBe(0);
+  expect(terminal.screen).not.toContain(token);
+  await addS3Variables(host, '/etc/vault-snapshotd');
+  await writeFile(host.system.path('/usr/bin/ssh'), SSH, { mode: 0o755 });
+  for (const block of [COPY!, ...CHECK_AND_START]) await follow(host, block);
 
+  const checked = await host.must('sudo vault-snapshotd check');
+  expect(checked).toMatch(/^signatures +ok +the signing key matches/m);
+  expect(checked).toMatch(/^canary +ok +can write/m);
+  expect(checked).not.toContain('/etc/vault.d');
+  expect(await host.must('systemctl show --value --property=DropInPaths vault-snapshotd')).toBe('\n');
   // One snapshot is from the service, and one from --once. By chance, the next hourly one can be due already.
   const { rows } = JSON.parse(await host.must('sudo vault-snapshotd list --json'));
   expect(rows.length).toBeOneOf([2, 3]);
-  for (const { name } of rows.slice(-2))
-    await host.must(`sudo ls /var/backups/vault-snapshotd/${name} /srv/s3/${BUCKET}/raft_snapshots/${name}`);
+  for (const { name } of rows.slice(-2)) await host.must(`sudo ls /srv/s3/${BUCKET}/raft_snapshots/${name}`);
   await host.must('sudo vault-snapshotd verify --all');
   expect(await host.must('sudo vault-snapshotd status')).toContain(': all good: ');
   expect(await host.must('systemctl is-enabled vault-snapshotd')).toBe('enabled\n');
@@ -49,19 +74,92 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
     );
   await expectOwnDaemonToBeFound(host);
   await expectRecoveryToWork(host);
+  await expectNoWarnings(host);
+  await expectVaultsUserToBeIgnored(host);
+});
+
+it('runs a hand-written configuration, and recommends a safer place for it', async () => {
+  const host = await bootAndInstall();
+  await host.must(findCommands('secrets.md', 'vault policy write'));
+  await writeConfiguration(host, await host.must(findCommands('secrets.md', 'vault auth enable approle')));
+  await addS3Variables(host, '/etc/vault.d');
+  const checked = await host.system.must('sh', '-ec', findCommands('daemon.md', 'chgrp -h'));
+  expect(checked).toContain('fix: move the configuration to /etc/vault-snapshotd');
+  for (const block of CHECK_AND_START) await follow(host, block);
+  const [{ name }] = JSON.parse(await host.must('sudo vault-snapshotd list --json')).rows;
+  await host.must(`sudo ls /var/backups/vault-snapshotd/${name} /srv/s3/${BUCKET}/raft_snapshots/${name}`);
+  expect((await host.type('vault-snapshotd list')).stderr).toContain('run this command with sudo');
+  expect((await host.type('sudo vault-snapshotd init local')).stderr).toContain(
+    '/etc/vault.d/snapshot.json: already exists',
+  );
+
+  await host.must('vault secrets enable -path=secret kv-v2');
+  await expectRecoveryToWork(host);
   // Alerts take the names of secrets engines from the manifests, which needs `sys/mounts` in the policy.
   await host.must(`sudo grep -rF '"secret/"' /var/backups/vault-snapshotd/manifests`);
+  await expectNoWarnings(host);
+
+  await host.must('sudo chown -R vault /etc/vault.d && sudo systemctl start vault-snapshotd');
+  await until('a warning about the new owner', () =>
+    host.must('sudo journalctl --unit vault-snapshotd --priority warning --grep "recoveries will refuse"'),
+  );
+
+  const move = findCommands('daemon.md', 'iflag=nofollow');
+  await host.system.must('sh', '-ec', `${move}\n${move.replaceAll('.json', '.env')}`);
+  await host.must('sudo systemctl stop vault-snapshotd && sudo chmod 0700 /etc/vault-snapshotd');
+  expect(await host.must('sudo vault-snapshotd check')).not.toContain('/etc/vault.d');
+  await expectSnapshotsToOutliveState(host, name);
+});
+
+async function bootAndInstall(): Promise<ReadmeHost> {
+  const host = await ReadmeHost.boot();
+  await host.copyCheckout();
+  await host.must(INSTALL_COMMANDS.join('\n'));
+  return host;
+}
+
+function fill(text: string, values: Record<string, string | undefined> = PLACEHOLDERS): string {
+  return text.replaceAll(/<[^>]+>/g, (placeholder) => values[placeholder] ?? placeholder);
+}
+
+/** Returns the first block of commands on a page in docs/ that contains this text. */
+function findCommands(page: string, text: string): string {
+  const blocks = blocksOf(readFileSync(join(ROOT, 'docs', page), 'utf8'));
+  return blocks.find(({ commands }) => commands.includes(text))!.commands;
+}
+
+/** Stops the daemon, so that its journal is complete. */
+async function expectNoWarnings(host: ReadmeHost): Promise<void> {
   await host.must('sudo systemctl stop vault-snapshotd && sudo journalctl --sync');
   expect(await host.must('sudo journalctl --unit vault-snapshotd --priority warning --quiet')).toBe('');
-  await expectSnapshotsToOutliveState(host, rows[0].name);
-});
+}
+
+/** The user `vault` can neither read the signing key, nor make the daemon send it. */
+async function expectVaultsUserToBeIgnored({ system }: ReadmeHost): Promise<void> {
+  const key = '/etc/vault-snapshotd/snapshot-signing-key';
+  const asVault = ['runuser', '-u', 'vault', '--', 'sh', '-ec'];
+  const addr = 'http://127.0.0.1:1';
+  const settings = { addr, role_id: 'any', secret_id: { file: key }, local_storage: { path: '/tmp/any' } };
+  await system.must(...asVault, `echo '${JSON.stringify(settings)}' >/etc/vault.d/snapshot.json`);
+  await system.must(...asVault, `echo VAULT_SNAPSHOTD_ADDR=${addr} >/etc/vault.d/snapshot.env`);
+  expect((await system.run(...asVault, `cat ${key}`)).stderr).toContain('Permission denied');
+
+  await system.must('sh', '-ec', 'systemctl start vault-snapshotd; systemctl reload vault-snapshotd');
+  await system.must('vault-snapshotd', 'snapshot');
+  const checked = await system.must('vault-snapshotd', 'check');
+  for (const name of ['snapshot.json', 'snapshot.env'])
+    expect(checked).toContain(`/etc/vault.d/${name}: ignored`);
+
+  await system.must('rm', '/etc/vault-snapshotd/snapshot.json');
+  const reloaded = await system.run('vault-snapshotd', '--reload');
+  expect(reloaded.stderr).toContain('/etc/vault-snapshotd/snapshot.json: no such file');
+}
 
 /**
  * The README's setup is enough for the recovery that it shows, although the user `vault` owns /etc/vault.d.
  * The token has only the permissions that the README names.
  */
 async function expectRecoveryToWork(host: ReadmeHost): Promise<void> {
-  await host.must('vault secrets enable -path=secret kv-v2');
   await until('the new engine', () => host.must('vault kv put secret/team/db password=old'));
   await host.must('sudo vault-snapshotd snapshot && vault kv metadata delete secret/team/db');
   await host.must(`echo '${RECOVERY_POLICY}' | vault policy write team -`);
@@ -118,28 +216,25 @@ async function expectOwnDaemonToBeFound(host: ReadmeHost): Promise<void> {
 /** Runs the commands of a block, checks that they print what the README shows, and returns their output. */
 async function follow(host: ReadmeHost, { commands, when, shown }: Block): Promise<string> {
   if (when !== undefined) await until(when, () => host.must(when));
-  const output = await host.must(commands);
+  const output = await host.must(fill(commands));
   expect(missingLines(shown, output), output).toEqual([]);
   return output;
 }
 
 /** Writes the README's configuration as an editor would, with the IDs that Vault has printed. */
 async function writeConfiguration({ system }: ReadmeHost, printed: string): Promise<void> {
-  const values: Record<string, string | undefined> = {
-    '<CA file>': CA_FILE,
+  const values = {
+    ...PLACEHOLDERS,
     '<role ID>': /^role_id +(\S+)$/m.exec(printed)?.[1],
     '<secret ID>': /^secret_id +(\S+)$/m.exec(printed)?.[1],
-    '<bucket>': BUCKET,
-    '<region>': 'eu-central-1',
   };
-  const [, path = '', example = ''] = /Write `(\S+)`.*?```json\n(.*?)```/s.exec(README) ?? [];
-  const text = example.replaceAll(/<[^>]+>/g, (placeholder) => values[placeholder] ?? placeholder);
-  await writeFile(system.path(path), text, { mode: 0o644 });
-  await writeFile(system.path('/etc/vault.d/snapshot.env'), S3_VARIABLES, { mode: 0o644 });
+  const [, path = '', example = ''] = /the daemon reads `(\S+)`.*?```json\n(.*?)```/s.exec(README) ?? [];
+  await writeFile(system.path(path), fill(example, values), { mode: 0o644 });
 }
 
 /** Everyone can read the new `snapshot.env`. The fix for that must not lock the service out. */
-async function followAdviceAboutVariables(host: ReadmeHost): Promise<void> {
+async function addS3Variables(host: ReadmeHost, directory: string): Promise<void> {
+  await writeFile(host.system.path(`${directory}/snapshot.env`), S3_VARIABLES, { mode: 0o644 });
   const { stdout, stderr } = await host.type('sudo vault-snapshotd check');
   const [, fix] = /fix: run (.*snapshot\.env)$/m.exec(`${stdout}${stderr}`) ?? [];
   expect(fix, `${stdout}${stderr}`).toBeDefined();

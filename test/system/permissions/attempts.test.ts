@@ -644,15 +644,15 @@ for (;;) for (const name of fs.readdirSync('.').filter((file) => file.startsWith
   'another user replaces a file that root will install': async () => {
     const { fixture } = await createSharedHost();
     const prepare = `install -d -o nobody "$1/etc/vault.d"; rm -rf "$1/etc/vault-snapshotd"`;
-    const { stderr } = await inOwnEtc(
+    const { stdout, stderr } = await inOwnEtc(
       fixture,
       prepare,
       ...BUNDLE_COMMAND,
       'init',
       'local',
-      'path=/srv/snapshots',
+      '--out=/etc/vault.d',
     );
-    const paths = stderr.match(/\/etc\/vault[^\s)]+/g);
+    const paths = `${stdout}${stderr}`.match(/\/etc\/vault[^\s)]+/g);
     expect(new Set(paths?.filter((path) => path.startsWith('/etc/vault.d/')))).toEqual(
       new Set(['/etc/vault.d/snapshot.json']),
     );
@@ -691,6 +691,16 @@ async function filesOfService({ home }: CliFixture, ...args: readonly string[]):
 const ATTEMPTS = { ...ATTACKS_BY_THIEF, ...ATTACKS_BY_OTHER_USER };
 
 it.each(Object.entries(ATTEMPTS))('blocks the attack if %s', (_, attempt) => attempt());
+
+it.each([
+  ['local', '/srv/snapshots', true],
+  ['local', '/var/backups/vault-snapshotd/prod', false],
+  ['sftp', '/srv/snapshots', false],
+])('only lets the service write to a directory on this host that needs it: init %s path=%s', async (kind, path, isNeeded) => {
+  const init = [...BUNDLE_COMMAND, 'init', kind, `path=${path}`];
+  const { stderr } = await inOwnEtc({ home: await scratchDirectory() }, 'rm -rf "$1"/etc/vault*', ...init);
+  expect(stderr.includes(`ReadWritePaths="${path}"`), stderr).toBe(isNeeded);
+});
 
 const HTTPS = 'addr: https://127.0.0.1:1';
 const K8S = 'vault_auth_role: a\nvault_auth_options: {jwt_path: /etc/shadow}';

@@ -1,0 +1,68 @@
+import { toShellWord } from '../../base/text/shell-word.ts';
+
+interface RoleScriptInput {
+  readonly url: string;
+  readonly caFile: string | undefined;
+  readonly serverName: string | undefined;
+  readonly usesAppRole: boolean;
+}
+
+/**
+ * Returns the shell script that prepares Vault for the configuration of `init`. It contains Vault's URL and asks
+ * for a token, because sudo drops the operator's variables.
+ */
+export function renderRoleScript({ url, caFile, serverName, usesAppRole }: RoleScriptInput): string {
+  const exportIfUnset = (name: string, value: string) =>
+    `[ -n "$${name}" ] || export ${name}=${toShellWord(value)}`;
+  const defaults = [exportIfUnset('VAULT_ADDR', url)];
+  // The CA file is missing if the script runs on a workstation instead of a node.
+  if (caFile) defaults.push(`[ ! -e ${toShellWord(caFile)} ] || ${exportIfUnset('VAULT_CACERT', caFile)}`);
+  if (serverName) defaults.push(exportIfUnset('VAULT_TLS_SERVER_NAME', serverName));
+  const lastStep = usesAppRole ? CREATE_APP_ROLE : MENTION_POLICY;
+  return `${[HEADER, defaults.join('\n'), LOG_IN, WRITE_POLICY, lastStep].join('\n\n')}\n`;
+}
+
+const HEADER = `#!/bin/sh
+# Prepares Vault or OpenBao for vault-snapshotd. Run it once for the cluster, with a token that can write policies
+# and roles, and enable auth methods and secrets engines. Running it again is safe.
+set -e
+umask 077
+directory=$(dirname "$0")
+PATH=$PATH:/usr/local/bin
+cli=$(command -v vault || command -v bao) || { echo 'cannot find "vault" or "bao" in PATH' >&2; exit 1; }`;
+
+const LOG_IN = `if [ -z "$VAULT_TOKEN$BAO_TOKEN" ] && ! "$cli" token lookup >/dev/null 2>&1; then
+  if [ -t 0 ]; then
+    trap 'stty echo' EXIT
+    trap 'exit 130' INT TERM
+    stty -echo
+  fi
+  printf 'Your Vault token: ' >&2
+  read -r VAULT_TOKEN || [ -n "$VAULT_TOKEN" ] || { echo 'none given: set VAULT_TOKEN' >&2; exit 1; }
+  echo >&2
+  export VAULT_TOKEN
+fi`;
+
+const WRITE_POLICY = `# The daemon writes its canary to the KV engine at secret/. In version 1 of KV, paths have no "data/".
+"$cli" read sys/mounts/secret >/dev/null 2>&1 || "$cli" secrets enable -path=secret -version=2 kv
+engine=$("$cli" read -format=json sys/mounts/secret)
+case $engine in
+  *'"version": "2"'*) "$cli" policy write vault-snapshotd "$directory/snapshot-policy.hcl" ;;
+  *) sed 's|"secret/data/|"secret/|' "$directory/snapshot-policy.hcl" | "$cli" policy write vault-snapshotd - ;;
+esac`;
+
+const CREATE_APP_ROLE = `role=auth/approle/role/vault-snapshotd
+"$cli" read sys/auth/approle >/dev/null 2>&1 || "$cli" auth enable approle
+"$cli" write $role token_policies=vault-snapshotd token_ttl=1h
+"$cli" read -field=role_id $role/role-id >"$directory/.role-id"
+"$cli" write -force -field=secret_id $role/secret-id >"$directory/.secret-id"
+
+# Working credentials are only replaced once Vault has returned both new ones.
+for name in role-id secret-id; do
+  chgrp --reference="$directory/snapshot-signing-key" "$directory/.$name"
+  chmod --reference="$directory/snapshot-signing-key" "$directory/.$name"
+  mv "$directory/.$name" "$directory/snapshot-$name"
+done
+echo "Saved the role ID and a new secret ID in $directory"`;
+
+const MENTION_POLICY = `echo 'Add the policy "vault-snapshotd" to the role or the token of the daemon.'`;

@@ -14,6 +14,7 @@ updates:
   - package-ecosystem: pip
     directories:
       - /test/support/servers/python/aiosmtpd
+      - /test/support/servers/python/ansible-core
       - /test/support/servers/python/fake-gcs-server
       - /test/support/servers/python/moto
       - /test/support/servers/python/openbao

@@ -3,7 +3,7 @@ import type { Host } from '../base/host.ts';
 import { findNearestWord } from '../base/text/nearest.ts';
 import { VERSION } from '../base/version.ts';
 import { SnapshotError } from '../errors.ts';
-import { type ParsedCommand } from './context.ts';
+import type { ParsedCommand } from './context.ts';
 import { createProgram } from './program.ts';
 
 /**

@@ -8,7 +8,7 @@ import { selectSettingVariables } from '../../configuration/keys/variables.ts';
 import { buildServiceCommand, SERVICE_UNIT } from '../../configuration/service.ts';
 import { SnapshotError } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
-import { type ParsedCommand } from '../context.ts';
+import type { ParsedCommand } from '../context.ts';
 
 /** Exit codes from this value up mean that systemd could not start the command. */
 const FIRST_SYSTEMD_EXIT_CODE = 200;

@@ -8,11 +8,16 @@ import { expect, it } from 'vitest';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { type HostedNode, startHostedCluster } from '../../support/program/hosted-cluster.ts';
+import { blocksOf } from '../../support/repository/docs-blocks.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import type { ShellResult } from '../../support/servers/hosts/booted-systemd.ts';
-import { ANSIBLE, ANSIBLE_PYTHON, installDirectory, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
+import {
+  ANSIBLE,
+  ANSIBLE_PYTHON,
+  installDirectory,
+  TESTED_SERVER,
+} from '../../support/servers/install/binaries.ts';
 import { installServer } from '../../support/servers/install/install.ts';
-import { blocksOf } from '../../support/repository/docs-blocks.ts';
 import { makeSmallPackages } from './small-packages.ts';
 // This import builds the program if it is out of date.
 import '../../support/program/program.ts';
@@ -24,7 +29,9 @@ vault operator unseal`;
 const INLINE_SECRET = 'a-secret-in-the-configuration';
 const VARIABLE_SECRET = 'a-secret-in-the-environment-file';
 
-it('sets up three nodes with one command, logs no secret, and changes nothing in a second run', async ({ signal }) => {
+it('sets up three nodes with one command, logs no secret, and changes nothing in a second run', async ({
+  signal,
+}) => {
   const [{ nodes }] = await Promise.all([
     startHostedCluster(TESTED_SERVER, JOIN),
     installServer(ANSIBLE, console.error, signal),
@@ -36,7 +43,9 @@ it('sets up three nodes with one command, logs no secret, and changes nothing in
   const runPlaybook = async (flags = '') => {
     const { code, stdout, stderr } = await runDocumentedCommand(directory, `-vvv --diff ${flags}`);
     for (const secret of secrets) expect(`${stdout}${stderr}`.includes(secret), secret).toBe(false);
-    const changes = [...stdout.matchAll(/^vault-\d +: ok=\d+ +changed=(\d+)/gm)].map(([, count]) => Number(count));
+    const changes = [...stdout.matchAll(/^vault-\d +: ok=\d+ +changed=(\d+)/gm)].map(([, count]) =>
+      Number(count),
+    );
     return { code, changes, tail: `${stdout.slice(-5_000)}${stderr}` };
   };
   const readProcessIds = () =>
@@ -62,7 +71,11 @@ it('sets up three nodes with one command, logs no secret, and changes nothing in
   const text = await readFile(config, 'utf8');
   await writeFile(config, text.replace('"1h"', '"2h"'));
   await first.must('chmod 0600 /etc/vault.d/ca.pem');
-  expect(await runPlaybook()).toMatchObject({ code: 2, changes: [1], tail: expect.stringContaining('ca.pem') });
+  expect(await runPlaybook()).toMatchObject({
+    code: 2,
+    changes: [1],
+    tail: expect.stringContaining('ca.pem'),
+  });
   expect(await readProcessIds()).toEqual(processIds);
   await first.must('chmod 0644 /etc/vault.d/ca.pem');
   expect(await runPlaybook('--limit vault-1')).toMatchObject({ code: 0 });
@@ -89,7 +102,10 @@ async function prepareControlNode(nodes: readonly HostedNode[]): Promise<string>
     const ssh = join(directory, `ssh-${index + 1}`);
     const enter = `env -i HOME=/root PATH=/usr/sbin:/usr/bin nsenter ${system.nsenterArguments([]).join(' ')}`;
     await writeFile(ssh, `#!/bin/sh\nshift $(($# - 1))\nexec ${enter} sh -c "$1"\n`, { mode: 0o755 });
-    hosts[`vault-${index + 1}`] = { ansible_ssh_executable: ssh, vault_snapshotd_settings: { addr: address } };
+    hosts[`vault-${index + 1}`] = {
+      ansible_ssh_executable: ssh,
+      vault_snapshotd_settings: { addr: address },
+    };
   }
   const vars = {
     ansible_user: 'root',
@@ -108,11 +124,20 @@ async function generateFiles({ system, must }: HostedNode, target: string): Prom
   await must('/root/setup/create-role.sh');
   await cp(system.path('/root/setup'), target, { recursive: true });
   await must('rm -r /root/setup');
-  await writeFile(join(target, 'snapshot.env'), `VAULT_SNAPSHOTD_NOTIFY_HEARTBEAT=http://127.0.0.1:1/${VARIABLE_SECRET}\n`);
+  await writeFile(
+    join(target, 'snapshot.env'),
+    `VAULT_SNAPSHOTD_NOTIFY_HEARTBEAT=http://127.0.0.1:1/${VARIABLE_SECRET}\n`,
+  );
 
   const read = (name: string) => readFile(join(target, name), 'utf8');
   const [, signingKey = ''] = (await read('snapshot-signing-key')).split('\n');
-  return [signingKey, await read('snapshot-role-id'), await read('snapshot-secret-id'), INLINE_SECRET, VARIABLE_SECRET];
+  return [
+    signingKey,
+    await read('snapshot-role-id'),
+    await read('snapshot-secret-id'),
+    INLINE_SECRET,
+    VARIABLE_SECRET,
+  ];
 }
 
 async function runDocumentedCommand(directory: string, flags: string): Promise<ShellResult> {
@@ -120,7 +145,11 @@ async function runDocumentedCommand(directory: string, flags: string): Promise<S
   const { commands } = blocks.find((block) => block.commands.startsWith('ansible-playbook'))!;
   const PYTHONPATH = await installDirectory(ANSIBLE);
   const PATH = `${dirname(join(PYTHONPATH, ANSIBLE.path))}:${process.env.PATH}`;
-  const options = { cwd: directory, env: { PATH, PYTHONPATH, HOME: directory, LC_ALL: 'C.UTF-8' }, maxBuffer: 2 ** 26 };
+  const options = {
+    cwd: directory,
+    env: { PATH, PYTHONPATH, HOME: directory, LC_ALL: 'C.UTF-8' },
+    maxBuffer: 2 ** 26,
+  };
   return await exec('sh', ['-c', `${commands} ${flags}`], options).then(
     (output) => ({ code: 0, ...output }),
     (failure: ShellResult) => failure,

@@ -76,7 +76,13 @@ export const ANSIBLE: PipServer = { name: 'ansible-core', path: 'bin/ansible-pla
 /** What Ansible's modules need on a booted host. */
 export const ANSIBLE_PYTHON: DebianServer = {
   name: 'python3.11',
-  debianPackages: ['python3.11-minimal', 'libpython3.11-minimal', 'libpython3.11-stdlib', 'libexpat1', 'python3-apt'],
+  debianPackages: [
+    'python3.11-minimal',
+    'libpython3.11-minimal',
+    'libpython3.11-stdlib',
+    'libexpat1',
+    'python3-apt',
+  ],
 };
 
 export const CHROMIUM: NpmBrowser = { name: 'chromium', npmPackage: '@sparticuz/chromium' };

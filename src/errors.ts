@@ -71,7 +71,7 @@ const MEANINGS = {
   },
   vault_login_failed: {
     exitCode: 77,
-    advice: 'check the credentials (has the secret_id expired?) and the auth mount and role in Vault',
+    advice: 'check the credentials, and the auth mount and role in Vault',
   },
   vault_conflict: {
     exitCode: 69,

@@ -5,42 +5,53 @@
 # drill: tests a restore in an isolated server (docs/drill.md).
 mode: deployment
 
+# For a parent chart, whose dependency has `condition: vault-snapshotd.enabled`.
+enabled: true
+
 # Override the chart name, or the full name of the resources.
 nameOverride: ''
 fullnameOverride: ''
-# Labels to add to every resource.
+# Labels and annotations to add to every resource.
 commonLabels: {}
+commonAnnotations: {}
 
 image:
   # The repository that you pushed the image to. docs/kubernetes.md shows how to build it.
   repository: ''
   # Default: the chart's appVersion.
   tag: ''
+  # Pins the image, such as sha256:0123….
+  digest: ''
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 # The daemon's configuration (docs/config.md). At least one destination is required. By default, the daemon connects to
 # http://vault-active:8200, and a sidecar connects to the node in its pod. Both log in with the Kubernetes auth method
-# and the role vault-snapshotd.
+# and the role vault-snapshotd. With `tls`, both use https://.
 config: {}
+# Runs `check --offline` in a pod after each upgrade, so that an invalid configuration makes the upgrade fail.
+checkAfterUpgrade: true
 
 cronjob:
   # Default: every hour. For drills, Mondays at 08:00.
   schedule: ''
   timeZone: Etc/UTC
+  # Starts no more jobs.
+  suspend: false
 
 # A sidecar for each node that bootstraps an empty cluster from the latest snapshot (docs/kubernetes.md). The chart's
 # notes show how to add it to the Vault or OpenBao chart.
 bootstrap:
   enabled: false
-  # The URLs of all nodes, such as http://vault-0.vault-internal:8200. The first one creates the cluster.
+  # The URLs of all nodes, such as https://vault-0.vault-internal:8200. The first one creates the cluster.
   peers: []
 
 # Only used with `mode: drill`.
 drill:
-  # The image that your servers run, such as hashicorp/vault:1.21 or openbao/openbao:2.7, and the path of its binary.
+  # The image that your servers run, such as hashicorp/vault:1.21 or openbao/openbao:2.7, and its binary.
+  # The image needs /bin/sh.
   serverImage: ''
-  serverProgram: /bin/vault
+  serverProgram: vault
   # The `seal` stanza of your servers, if they use auto-unseal.
   seal: ''
   # The directories that your audit devices write to. The isolated server gets an emptyDir at each path.
@@ -50,6 +61,11 @@ serviceAccount:
   create: true
   name: ''
   # Annotations for a cloud identity, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+  # The `audience` of the role in Vault, if it has one. The daemon then logs in with a token for only that audience.
+  audience: ''
+
+service:
   annotations: {}
 
 podAnnotations: {}
@@ -84,6 +100,9 @@ extraEnvironmentVars: {}
 # Each entry has envName, secretName and secretKey. Any key of `config` can come from a Secret, for example the bucket:
 # - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET, secretName: bucket, secretKey: name }
 extraSecretEnvironmentVars: []
+# Takes all variables from a Secret or ConfigMap, such as [{ secretRef: { name: s3 } }]. The chart cannot see their
+# names, so set `config.vault_auth_method` if they have a login for Vault.
+envFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 
@@ -99,6 +118,9 @@ affinity: {}
 serviceMonitor:
   enabled: false
   interval: 60s
+  # The endpoint's fields of the same names, for `config.listen.tls` and `config.listen.token`.
+  tlsConfig: {}
+  authorization: {}
   labels: {}
 prometheusRule:
   enabled: false

@@ -156,9 +156,9 @@ export function toResponseError(
     });
   if (status >= 300 && status < 400) return fail('vault_no_leader', ', redirects to another node');
   if (typeof body === 'string' && body !== '') {
-    const needsHttps = body.includes('HTTP request to an HTTPS server');
-    const advice = needsHttps ? 'write "addr" with https://' : undefined;
-    return fail('vault_unreachable', ` and ${describeBody(body)} that is not from Vault`, advice);
+    if (body.includes('HTTP request to an HTTPS server'))
+      return fail('vault_tls', ', the server requires TLS', "write Vault's URL with https://");
+    return fail('vault_unreachable', ` and ${describeBody(body)} that is not from Vault`);
   }
 
   const details = text === '' ? '' : `, ${text}`;
@@ -213,7 +213,7 @@ function toNoResponseError(thrown: unknown, address: string): SnapshotError {
  */
 function explainTls(text: string, error: unknown) {
   if (/wrong version number|packet length too long/i.test(text))
-    return { message: 'the server does not use TLS', advice: 'write "addr" with http://' };
+    return { message: 'the server does not use TLS', advice: "write Vault's URL with http://" };
   if (/alert (bad certificate|certificate|unknown ca|handshake failure)/i.test(text))
     return {
       message: 'client certificate missing or rejected by Vault',

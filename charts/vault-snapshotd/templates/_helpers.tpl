@@ -17,7 +17,7 @@ app.kubernetes.io/name: {{ include "snapshotd.chartName" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
-{{/* Recovery pods have their own labels, so that Services and controllers do not select them. */}}
+{{/* The pods of recoveries and checks have their own labels, so that Services and controllers do not select them. */}}
 {{- define "snapshotd.recoverySelector" -}}
 app.kubernetes.io/name: {{ include "snapshotd.chartName" . }}-recovery
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -34,14 +34,32 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end }}
 
 {{- define "snapshotd.image" -}}
+{{ include "snapshotd.taggedImage" . }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
+{{- end }}
+
+{{- define "snapshotd.taggedImage" -}}
 {{ required "image.repository is missing: build the image, push it to your registry (docs/kubernetes.md), and set its name" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{/* The scheme of the status and metrics port. */}}
+{{- define "snapshotd.scheme" -}}
+{{ if (.Values.config.listen).tls }}https{{ else }}http{{ end }}
+{{- end }}
+
+{{- define "snapshotd.probe" -}}
+httpGet: { path: /-/healthy, port: snapshots, scheme: {{ include "snapshotd.scheme" . | upper }} }
+{{- end }}
+
+{{/* A service account token with its own audience, for the login to Vault. */}}
+{{- define "snapshotd.tokenVolume" -}}
+{ name: snapshotd-token, projected: { sources: [{ serviceAccountToken: { audience: {{ quote . }}, path: token } }] } }
 {{- end }}
 
 {{/* The status and metrics port, and the liveness probe. In a sidecar, the port name must not clash with Vault's. */}}
 {{- define "snapshotd.port" -}}
 ports: [{ name: snapshots, containerPort: 9217 }]
 livenessProbe:
-  httpGet: { path: /-/healthy, port: snapshots }
+  {{ include "snapshotd.probe" . }}
   periodSeconds: 30
   failureThreshold: 10
 {{- end }}
@@ -64,23 +82,25 @@ livenessProbe:
 {{- end }}
 {{- end }}
 
-{{/* The pod template for the daemon, the watcher, the jobs and, with `isRecovery`, the recoveries. `args` is a list. */}}
+{{/* The pod template for the daemon, the watcher, the jobs and, with `task`, a "recovery" or a "check". `args` is a list. */}}
 {{- define "snapshotd.pod" -}}
 {{- $root := .root -}}
-{{- $isRecovery := hasKey . "isRecovery" -}}
+{{- $isTask := hasKey . "task" -}}
 {{- with $root.Values -}}
 metadata:
-  labels: {{- include (ternary "snapshotd.recoverySelector" "snapshotd.selector" $isRecovery) $root | nindent 4 }}
+  labels: {{- include (ternary "snapshotd.recoverySelector" "snapshotd.selector" $isTask) $root | nindent 4 }}
     {{- with .podLabels }}{{ toYaml . | nindent 4 }}{{ end }}
   {{- with .podAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- if not $isRecovery }}
+  {{- if not $isTask }}
   # The daemon recognizes its snapshots by this name.
   hostname: {{ include "snapshotd.name" $root }}
   {{- end }}
+  {{- if ne .mode "sidecar" }}
   serviceAccountName: {{ include "snapshotd.serviceAccount" $root }}
+  {{- end }}
   restartPolicy: {{ $.restartPolicy }}
   terminationGracePeriodSeconds: 120
   {{- with .priorityClassName }}
@@ -90,14 +110,16 @@ spec:
   {{- with .imagePullSecrets }}
   imagePullSecrets: {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- if eq .mode "drill" }}
+  {{- if and (eq .mode "drill") (ne (get $ "task") "check") }}
   {{- if semverCompare "<1.29.0-0" $root.Capabilities.KubeVersion.Version }}{{ fail "mode drill needs Kubernetes 1.29 or newer: the temporary server is a sidecar" }}{{ end }}
   initContainers:
     # The empty server that the snapshot is restored into. Kubernetes stops it when the main container exits.
     - name: server
       restartPolicy: Always
       image: {{ required "drill.serverImage is missing: set it to the image of your servers, such as hashicorp/vault:1.21" .drill.serverImage }}
-      command: [{{ .drill.serverProgram }}, server, -config=/etc/vault.d/server.hcl]
+      # If the node runs out of memory, the kernel must kill this server before a live one.
+      command: [/bin/sh, -c, 'echo 1000 >/proc/self/oom_score_adj; exec "$0" "$@"']
+      args: [{{ .drill.serverProgram }}, server, -config=/etc/vault.d/server.hcl]
       env:
         - { name: HOME, value: /run/drill }
         - { name: TMPDIR, value: /run/drill }
@@ -116,7 +138,7 @@ spec:
         {{- end }}
   {{- end }}
   containers:
-    - name: {{ $isRecovery | ternary "recovery" "vault-snapshotd" }}
+    - name: {{ $.task | default "vault-snapshotd" }}
       image: {{ include "snapshotd.image" $root }}
       imagePullPolicy: {{ .image.pullPolicy }}
       {{- with $.args }}
@@ -125,16 +147,22 @@ spec:
       {{- with include "snapshotd.env" . }}
       env: {{- . | trim | nindent 8 }}
       {{- end }}
+      {{- with .envFrom }}
+      envFrom: {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with $.ports }}{{ . | nindent 6 }}{{ end }}
       securityContext: {{- toYaml .securityContext.container | nindent 8 }}
       resources: {{- toYaml .resources | nindent 8 }}
       volumeMounts:
         - { name: state, mountPath: /var/lib/vault-snapshotd }
         - { name: config, mountPath: /etc/vault.d, readOnly: true }
+        {{- if .serviceAccount.audience }}
+        - { name: snapshotd-token, mountPath: /run/secrets/vault-login, readOnly: true }
+        {{- end }}
         {{- with .extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
   volumes:
     - name: state
-      {{- with $isRecovery | ternary "" (include "snapshotd.claim" $root) }}
+      {{- with $isTask | ternary "" (include "snapshotd.claim" $root) }}
       persistentVolumeClaim: { claimName: {{ . }} }
       {{- else }}
       emptyDir: { sizeLimit: {{ .persistence.size }} }
@@ -151,6 +179,9 @@ spec:
       emptyDir: {}
     {{- end }}
     {{- end }}
+    {{- with .serviceAccount.audience }}
+    - {{ include "snapshotd.tokenVolume" . }}
+    {{- end }}
     {{- with .extraVolumes }}{{ toYaml . | nindent 4 }}{{ end }}
   {{- with .nodeSelector }}
   nodeSelector: {{- toYaml . | nindent 4 }}
@@ -160,7 +191,7 @@ spec:
   {{- end }}
   {{- if .affinity }}
   affinity: {{- toYaml .affinity | nindent 4 }}
-  {{- else if $isRecovery }}
+  {{- else if $isTask }}
   # Prefer the daemon's node, because most volumes can only be attached to one node at a time.
   affinity:
     podAffinity:

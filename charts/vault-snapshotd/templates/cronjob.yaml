@@ -3,10 +3,14 @@ apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ include "snapshotd.name" . }}
+  {{- with .Values.commonAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
 spec:
   schedule: {{ .Values.cronjob.schedule | default (eq .Values.mode "drill" | ternary "0 8 * * 1" "0 * * * *") | quote }}
   timeZone: {{ .Values.cronjob.timeZone }}
+  suspend: {{ .Values.cronjob.suspend }}
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 600
   jobTemplate:

@@ -3,6 +3,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "snapshotd.name" . }}
+  {{- with merge dict .Values.service.annotations .Values.commonAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
 spec:
   selector: {{- include "snapshotd.selector" . | nindent 4 }}
@@ -15,6 +18,9 @@ apiVersion: monitoring.coreos.com/v1
 kind: {{ $isSidecar | ternary "PodMonitor" "ServiceMonitor" }}
 metadata:
   name: {{ include "snapshotd.name" . }}
+  {{- with .Values.commonAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
@@ -24,6 +30,13 @@ spec:
   {{ $isSidecar | ternary "podMetricsEndpoints" "endpoints" }}:
     - port: {{ $isSidecar | ternary "snapshots" "http" }}
       interval: {{ .Values.serviceMonitor.interval }}
+      scheme: {{ include "snapshotd.scheme" . }}
+      {{- with .Values.serviceMonitor.tlsConfig }}
+      tlsConfig: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.serviceMonitor.authorization }}
+      authorization: {{- toYaml . | nindent 8 }}
+      {{- end }}
       relabelings:
         # Keep the instance label stable. Otherwise, the alert rules would report a replaced pod as down.
         - targetLabel: instance
@@ -36,6 +49,9 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "snapshotd.name" . }}
+  {{- with .Values.commonAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
     {{- with .Values.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:

@@ -8,6 +8,9 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "snapshotd.name" . }}
+  {{- with .Values.commonAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
 spec:
   podSelector:
@@ -24,11 +27,14 @@ spec:
     - ports: [{ port: 53, protocol: UDP }, { port: 53, protocol: TCP }]
     {{- with .Values.networkPolicy.egress }}{{ toYaml . | nindent 4 }}{{ end }}
 ---
-# Recovery pods can also connect to Vault.
+# The pods of recoveries and checks can also connect to Vault.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "snapshotd.name" . }}-recovery
+  {{- with .Values.commonAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
 spec:
   podSelector:

@@ -8,6 +8,7 @@ metadata:
     # `helm uninstall` and Argo CD keep the volume, and a new release with the same name reuses it.
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Delete=false,Prune=false
+    {{- with omit .Values.commonAnnotations "helm.sh/resource-policy" "argocd.argoproj.io/sync-options" }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   accessModes: [ReadWriteOnce]
   {{- with .Values.persistence.storageClass }}

@@ -5,6 +5,9 @@ apiVersion: v1
 kind: PodTemplate
 metadata:
   name: {{ include "snapshotd.name" . }}
+  {{- with .Values.commonAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
-template: {{- include "snapshotd.pod" (dict "root" . "isRecovery" true "config" $config "restartPolicy" "Never") | nindent 2 }}
+template: {{- include "snapshotd.pod" (dict "root" . "task" "recovery" "config" $config "restartPolicy" "Never") | nindent 2 }}
 {{- end }}

@@ -4,7 +4,7 @@ kind: ServiceAccount
 metadata:
   name: {{ include "snapshotd.serviceAccount" . }}
   labels: {{- include "snapshotd.labels" . | nindent 4 }}
-  {{- with .Values.serviceAccount.annotations }}
+  {{- with merge dict .Values.serviceAccount.annotations .Values.commonAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}

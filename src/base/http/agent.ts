@@ -1,7 +1,7 @@
 import { Agent, type AgentOptions, type ClientRequest } from 'node:http';
 import { Agent as TlsAgent } from 'node:https';
 import { isIP, type LookupFunction, type OnReadOpts } from 'node:net';
-import { type ConnectionOptions, checkServerIdentity } from 'node:tls';
+import { type ConnectionOptions, checkServerIdentity, type PeerCertificate } from 'node:tls';
 import { HttpsProxyAgent } from 'https-proxy-agent';
 import { MAX_TIMER_MS, NEVER_ABORTED, withTimeout } from '../async/timeout.ts';
 
@@ -43,7 +43,20 @@ export function createAgent(
 ): Agent {
   if (proxy !== undefined) return new TunnelAgent(proxy, tls, limits);
   const options = { ...limits, socketPath, lookup: ip === undefined ? undefined : resolveTo(ip) };
-  return protocol === 'https:' ? new TlsAgent({ ...options, ...tls }) : new Agent(options);
+  if (protocol !== 'https:') return new Agent(options);
+  return new TlsAgent({ ...options, ...tls, checkServerIdentity: checkCertificateName });
+}
+
+/**
+ * Returns an error unless the certificate is for this host. Unlike Node, this also accepts a wildcard before
+ * a single label, as Go and thus Vault's CLI do. Certificates in Kubernetes often have `*.vault-internal`.
+ */
+function checkCertificateName(host: string, certificate: PeerCertificate): Error | undefined {
+  const [, domain] = /^\w[\w-]*\.(\w[\w-]*)\.?$/.exec(host) ?? [];
+  // Node escapes commas within a name, so a name cannot pose as several.
+  const names = certificate.subjectaltname?.toLowerCase().split(', ') ?? [];
+  if (domain !== undefined && names.includes(`dns:*.${domain.toLowerCase()}`)) return undefined;
+  return checkServerIdentity(host, certificate);
 }
 
 function resolveTo(address: string): LookupFunction {
@@ -75,7 +88,7 @@ class TunnelAgent extends HttpsProxyAgent<string> {
     // Check the certificate against the real host. If the host is an IP address, https-proxy-agent does not
     // pass it on, and Node would compare the certificate with "localhost".
     const checkHost: typeof checkServerIdentity = (_, certificate) =>
-      checkServerIdentity(String(options.host), certificate);
+      checkCertificateName(String(options.host), certificate);
     const tls = { ...this.#tls, checkServerIdentity: checkHost };
 
     const { signal = NEVER_ABORTED, timeout = MAX_TIMER_MS } = this.#limits;

@@ -41,11 +41,16 @@ function checkToken({ headers }: IncomingMessage, token: Secret): HttpReply | un
 /**
  * Protects against DNS rebinding, by which a web page reaches a local server under a name that an attacker
  * controls. So the `Host` header must be something that an attacker cannot control: an IP address, a name
- * without a dot, or the name in the setting `listen`.
+ * without a dot, the name in the setting `listen`, or a Kubernetes service. The short form `SERVICE.NAMESPACE`
+ * is refused, because a namespace such as `dev` is also a public domain.
  */
 function checkHostName({ headers }: IncomingMessage, address: string): HttpReply | undefined {
   const nameOf = (host = '') => host.replace(/:\d*$/, '').toLowerCase();
   const host = nameOf(headers.host);
   if (!host.includes('.') || /^([\d.]+|\[.*\])$/.test(host) || host === nameOf(address)) return undefined;
-  return textReply(421, 'unknown host name: use the IP address, or set "listen.token"');
+  if (/\.svc(\.cluster\.local)?\.?$/.test(host)) return undefined;
+  return textReply(
+    421,
+    'unknown host name: use the IP address or SERVICE.NAMESPACE.svc, or set "listen.token"',
+  );
 }

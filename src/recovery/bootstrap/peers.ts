@@ -21,7 +21,7 @@ export function findOwnPeer(
   if (ownUrl !== undefined) return ownUrl;
   const [name] = hostname.split('.');
   throw new SnapshotError('config_invalid', `--peers: cannot tell which URL belongs to this host, ${name}`, {
-    advice: `list every node once, with a URL such as http://${name}.vault-internal:8200`,
+    advice: `list every node once, with a URL such as https://${name}.vault-internal:8200`,
   });
 }
 

@@ -5,6 +5,9 @@ import type { SnapshotError } from '../../errors.ts';
 export const RESTART_ADVICE = 'If you replace a systemd credential, run "systemctl restart vault-snapshotd"';
 export const UNLOCK_ADVICE =
   'If valid credentials get status 403, unlock the role (docs/troubleshooting.md#create-a-new-secret_id)';
+const KUBERNETES_ADVICE =
+  "check that the role exists in Vault, and allows this pod's service account, namespace and audience " +
+  '(docs/kubernetes.md#if-the-login-fails)';
 
 /**
  * Returns the error of a rejected login, with the steps that new credentials need before they work:
@@ -16,6 +19,8 @@ export const UNLOCK_ADVICE =
 export function explainRejection(rejection: SnapshotError, settings: LoginSettings): SnapshotError {
   // An error with its own advice has another cause, such as a missing auth method.
   if (!rejection.hasDefaultAdvice) return rejection;
+
+  if (authMethodOf(settings) === 'k8s') return rejection.reworded({ advice: KUBERNETES_ADVICE });
 
   const isAppRole = authMethodOf(settings) === 'approle';
   if (isAppRole && !settings.secret_id)

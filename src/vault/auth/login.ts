@@ -134,7 +134,8 @@ function toAppRoleLogin({ command, mount, body }: api.Login, roleName?: string):
  */
 function toLoginError(error: unknown): unknown {
   const { httpStatus: status = 0, code, subject, path, fact, cause } = toSnapshotError(error);
-  if (![400, 401, 403, 404, 405].includes(status) || code === 'vault_unreachable') return error;
+  const hasReachedVault = code !== 'vault_unreachable' && code !== 'vault_tls';
+  if (![400, 401, 403, 404, 405].includes(status) || !hasReachedVault) return error;
   const isNotMounted = status === 404 || status === 405;
   const advice = isNotMounted
     ? 'enable the auth method, or correct "vault_auth_path": "vault auth list" shows all paths'

@@ -249,7 +249,11 @@ describe('the "listen" address', () => {
     ['127.0.0.1:9217', 200],
     ['[::1]:9217', 200],
     ['localhost', 200],
+    ['vault-snapshotd.vault.svc:9217', 200],
+    ['vault-snapshotd.vault.svc.cluster.local.:9217', 200],
     ['evil.example.com', 421],
+    ['vault.svc.example.com', 421],
+    ['vault.svc.cluster.local.example.com', 421],
   ])('responds to the host name %s with status %i', async (host, status) => {
     const { http, loopbackSettings, port } = await createService();
     await http.serve(loopbackSettings);

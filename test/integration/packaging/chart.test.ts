@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { parse, parseAllDocuments } from 'yaml';
 import { writeAndLoad } from '../../support/configuration/load-files.ts';
-import { ROOT } from '../../support/repository/root.ts';
+import { ROOT, readRepositoryFile } from '../../support/repository/root.ts';
 import { helmBinary } from '../../support/servers/hosts/helm.ts';
 
 const run = promisify(execFile);
@@ -97,7 +97,7 @@ describe('the Helm chart', () => {
       args: ['drill', '--scheduled'],
     },
   ])('meets the restricted Pod Security Standard in $mode mode', async ({ mode, kinds, args }) => {
-    const manifests = await render(mode, '--set', 'extraEnvironmentVars.TZ=UTC');
+    const manifests = await render(mode, '--no-hooks', '--set', 'extraEnvironmentVars.TZ=UTC');
     expect(manifests.map(({ kind }) => kind).sort()).toEqual(kinds);
     const { spec } = manifests.find(({ kind }) => ['Deployment', 'CronJob', 'Job'].includes(kind))!;
     // A CronJob wraps the pod's template in a job template.
@@ -287,6 +287,48 @@ describe('the Helm chart', () => {
     });
   });
 
+  it('probes and scrapes with HTTPS if the daemon listens with TLS', async () => {
+    const listen = '--set=config.listen.tls.cert=/cert,config.listen.tls.key=/key';
+    const monitor = '--set=serviceMonitor.enabled=true,serviceMonitor.tlsConfig.serverName=backup';
+    const manifests = await render('deployment', listen, monitor);
+    const probe = { httpGet: { scheme: 'HTTPS' } };
+    expect(manifests.find(({ kind }) => kind === 'Deployment')?.spec).toMatchObject({
+      template: { spec: { containers: [{ livenessProbe: probe, readinessProbe: probe }] } },
+    });
+    expect(manifests.find(({ kind }) => kind === 'ServiceMonitor')?.spec).toMatchObject({
+      endpoints: [{ scheme: 'https', tlsConfig: { serverName: 'backup' } }],
+    });
+  });
+
+  it('pins the image and suspends the jobs', async () => {
+    const digest = `sha256:${'0'.repeat(64)}`;
+    const manifests = await render(
+      'cronjob',
+      `--set=image.tag=v1,image.digest=${digest},cronjob.suspend=true`,
+    );
+    const containers = [{ image: `registry.test/vault-snapshotd:v1@${digest}` }];
+    expect(manifests.find(({ kind }) => kind === 'CronJob')?.spec).toMatchObject({
+      suspend: true,
+      jobTemplate: { spec: { template: { spec: { containers } } } },
+    });
+  });
+
+  it.each(['deployment', 'drill'])('annotates every resource in %s mode', async (mode) => {
+    const settings =
+      'commonAnnotations.team=security,serviceMonitor.enabled=true,prometheusRule.enabled=true';
+    for (const { kind, metadata } of await render(mode, '--set', settings))
+      expect(metadata.annotations?.team, kind).toBe('security');
+  });
+
+  it('lists every value in its README', () => {
+    const values = parse(readRepositoryFile('charts/vault-snapshotd/values.yaml')) as object;
+    const readme = readRepositoryFile('charts/vault-snapshotd/README.md');
+    for (const [name, value] of Object.entries(values)) {
+      const nested = typeof value === 'object' ? Object.keys(value).map((key) => `${name}.${key}`) : [];
+      for (const key of nested.length > 0 ? nested : [name]) expect(readme).toContain(`\`${key}\``);
+    }
+  });
+
   it('rejects a configuration without a destination', async () => {
     const settings = 'image.repository=registry.test/vault-snapshotd,config.frequency=1h';
     const rendering = run(helm, ['template', 'prod', CHART, '--set', settings]);
@@ -300,6 +342,10 @@ describe('the Helm chart', () => {
     { args: ['--set', 'replicas=2'], error: /replicas/ },
     { args: ['--set', 'config.aws_storge.s3_bucket=acme'], error: /invalid propertyName 'aws_storge'/ },
     { args: ['--set', 'config.aws_storage.s3_buckt=acme'], error: /invalid propertyName 's3_buckt'/ },
+    { args: ['--set', 'config.retain.dayly=7'], error: /invalid propertyName 'dayly'/ },
+    { args: ['--set', 'config.tls.cacert=/ca'], error: /invalid propertyName 'cacert'/ },
+    { args: ['--set', 'image.digest=latest'], error: /digest/ },
+    { args: ['--set', 'enabled=false'], error: /condition: vault-snapshotd\.enabled/ },
     { args: ['--set', 'bootstrap.enabled=true'], error: /bootstrap\.peers is missing/ },
     { args: ['--set', 'bootstrap.peers={vault-0:8200}'], error: /bootstrap.peers/ },
     {

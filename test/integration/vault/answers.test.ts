@@ -43,7 +43,7 @@ describe('an error response to a snapshot request', () => {
     [{ status: 502, text: `<html>${TOKEN}</html>` }, 'vault_unreachable', 'an HTML page'],
     [{ status: 200, text: `<html>X-Vault-Token: ${TOKEN}</html>` }, 'vault_unreachable', 'text/html'],
     [ok({ data: {} }), 'vault_unreachable', 'application/json'],
-    [{ status: 400, text: NOT_HTTPS }, 'vault_unreachable', '', 'https://'],
+    [{ status: 400, text: NOT_HTTPS }, 'vault_tls', 'requires TLS', 'https://'],
   ])('%j is reported as %s', async (reply, code, message, advice = '') => {
     const { client, validTokens, server } = await createVaultClientFixture(
       { [SNAPSHOT]: reply },

@@ -101,6 +101,38 @@ describe('TLS to Vault', () => {
     });
   });
 
+  async function readWithName(names: readonly string[], server_name: string | undefined) {
+    const address = await startServer(await ca.issue('wildcard', { usage: 'server', names }));
+    return await readLeader(address, { ca_cert: ca.caFile, server_name });
+  }
+
+  it.each([
+    ['*.vault-internal', 'vault-0.vault-internal'],
+    ['*.Vault-Internal', 'VAULT-0.vault-internal.'],
+    ['*.vault.svc', 'vault-active.vault.svc'],
+  ])('accepts a certificate for %s from %s, like the Vault CLI', async (pattern, host) => {
+    expect(await readWithName(['DNS:other', `DNS:${pattern}`], host)).toEqual({ fine: true });
+  });
+
+  it.each([
+    ['DNS:*.vault-internal', 'vault-internal'],
+    ['DNS:*.vault-internal', '.vault-internal'],
+    ['DNS:*.vault-internal', 'a.vault-0.vault-internal'],
+    ['DNS:*.vault-internal', 'vault-0.vault-internal.example'],
+    ['DNS:*.vault-internal', 'vault-0.other-internal'],
+    ['DNS:*.vault-internal', 'vault-0.vault'],
+    ['DNS:vault-*.vault-internal', 'vault-0.vault-internal'],
+    ['DNS:vault-0.*', 'vault-0.vault-internal'],
+    ['DNS:*.*', 'vault-0.vault-internal'],
+    ['DNS:*', 'vault'],
+    ['DNS:*.0.0.1', undefined],
+    ['DNS:a, DNS:*.vault-internal, DNS:b', 'vault-0.vault-internal'],
+    ['EMAIL:*.vault-internal', 'vault-0.vault-internal'],
+  ])('rejects a certificate for %s from %s', async (name, host) => {
+    const error = await expectSnapshotError(readWithName([name], host));
+    expect(error).toMatchObject({ code: 'vault_tls', message: expect.stringContaining('is not valid for') });
+  });
+
   it('sends the client certificate and shows the keys to set if Vault requires one', async () => {
     const address = await startServer(validCertificate, ca.caFile);
     const clientTls = { client_cert: pathOf('client.crt'), client_key: fileSecret(pathOf('client.key')) };
@@ -152,7 +184,7 @@ describe('TLS to Vault', () => {
       await startServer(validCertificate),
     ];
     const error = await expectSnapshotError(readLeader(plain.address.replace('http:', 'https:'), {}));
-    expect(error).toMatchObject({ code: 'vault_tls', advice: 'write "addr" with http://' });
+    expect(error).toMatchObject({ code: 'vault_tls', advice: "write Vault's URL with http://" });
     expect((await expectSnapshotError(readLeader(secure.replace('https:', 'http:'), {}))).code).toBe(
       'vault_unreachable',
     );

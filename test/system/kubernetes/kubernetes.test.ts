@@ -2,28 +2,25 @@
 // MinIO. server-set.ts manages the server pods, and server-chart.ts has their resources.
 
 import { execFile } from 'node:child_process';
-import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { DeleteObjectCommand, ListObjectsV2Command } from '@aws-sdk/client-s3';
 import { afterAll, beforeAll, expect } from 'vitest';
 import { parse } from 'yaml';
-import PACKAGE from '../../../package.json' with { type: 'json' };
-import { freePorts } from '../../support/helpers/ports.ts';
+import { fieldOf } from '../../../src/base/fields.ts';
 import { sendRequest } from '../../support/helpers/send-request.ts';
 import { itConcurrent, onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { Terminal } from '../../support/program/terminal.ts';
-import {
-  documentedBlock,
-  documentedHook,
-  documentedValues,
-} from '../../support/repository/kubernetes-guide.ts';
+import { documentedBlock, documentedValues } from '../../support/repository/kubernetes-guide.ts';
 import { ROOT } from '../../support/repository/root.ts';
+import { helmBinary } from '../../support/servers/hosts/helm.ts';
 import { Kubernetes } from '../../support/servers/hosts/kubernetes.ts';
 import { MINIO, OPENBAO, serverBinary, VAULT } from '../../support/servers/install/binaries.ts';
 import { adminClient, makeBucket, type S3Server } from '../../support/servers/storage/s3-server.ts';
 import { IMAGE, makeImage } from '../packaging/image.ts';
+import { type ServerChart, TLS_VOLUME } from './server-chart.ts';
 import { ServerSet } from './server-set.ts';
 
 const CHART = join(ROOT, 'charts/vault-snapshotd');
@@ -31,16 +28,6 @@ const BUCKET = 'acme-vault-snapshots';
 const ACCOUNT = { accessKeyId: 'test-access-key', secretAccessKey: 'test-secret-key' };
 /** Enforces the restricted Pod Security Standard for all pods. */
 const RESTRICTED = { 'pod-security.kubernetes.io/enforce': 'restricted' };
-
-const SERVERS_TEMPLATE = `apiVersion: v1
-kind: ConfigMap
-metadata: { name: servers }
-data: { version: {{ .Values.version }} }
-{{- range .Values.extraObjects }}
----
-{{ tpl (toYaml .) $ }}
-{{- end }}
-`;
 
 /** The questions that a command asks in a terminal, each with what to type or do. */
 type Dialog = readonly (readonly [question: string, answer: string | (() => Promise<unknown>)])[];
@@ -85,9 +72,20 @@ afterAll(async () => {
   await kubernetes?.end();
 });
 
-/** Returns the values for the Vault chart that our chart has printed. */
-function serverValuesIn(notes: string): object {
-  return (parse(/^server:\n(?: .*\n)+/m.exec(notes)?.[0] ?? '') as { readonly server: object }).server;
+/** Returns the values for the Vault chart that our chart has printed, merged as the guide says. */
+function serverValuesIn(notes: string): Partial<ServerChart> {
+  const { server } = parse(/^server:\n(?: .*\n)+/m.exec(notes)?.[0] ?? '');
+  return { ...server, volumes: [TLS_VOLUME, ...server.volumes] };
+}
+
+/** Runs commands in the clone of the repository, and resolves with their output. */
+async function runShell(commands: string): Promise<string> {
+  const env = { ...kubernetes.env, PATH: `${dirname(await helmBinary())}:${kubernetes.env.PATH}` };
+  try {
+    return (await promisify(execFile)('sh', ['-ec', commands], { cwd: ROOT, env })).stdout;
+  } catch (cause) {
+    throw new Error(`${cause}\n${fieldOf(cause, 'stdout')}`, { cause });
+  }
 }
 
 /** Starts a server with a transit key outside the pods, and returns the `seal` stanza for it. */
@@ -123,55 +121,46 @@ class Operator {
     return await kubernetes.kubectl('--namespace', this.#namespace, ...args);
   }
 
-  /** Creates the namespace, with a Secret for the bucket. */
+  /** Creates the namespace, with the Secrets for TLS and the bucket. */
   async createNamespace(): Promise<void> {
     const metadata = { name: this.#namespace, labels: RESTRICTED };
     await kubernetes.apply([{ apiVersion: 'v1', kind: 'Namespace', metadata }]);
+    await this.servers.createCertificate();
     const { accessKeyId: id, secretAccessKey: key } = ACCOUNT;
     await this.kubectl(
       'create',
       'secret',
       'generic',
       's3',
-      `--from-literal=id=${id}`,
-      `--from-literal=key=${key}`,
+      `--from-literal=AWS_ACCESS_KEY_ID=${id}`,
+      `--from-literal=AWS_SECRET_ACCESS_KEY=${key}`,
     );
   }
 
   /** Creates the namespace and the servers, and configures them as in docs/kubernetes.md. */
-  async prepare(account = 'vault-snapshotd'): Promise<void> {
+  async prepare(): Promise<void> {
     const { servers } = this;
     await this.createNamespace();
     await servers.install();
     await servers.init();
-    await servers.unseal();
-    await this.#allowLogin(account);
+    await this.unsealAndJoin();
+    await servers.leader();
+    await this.follow('vault auth enable', [['Token (will be hidden)', servers.rootToken]]);
     await servers.requestLeader('PUT', 'sys/mounts/secret', { type: 'kv', options: { version: '2' } });
     await this.writeSecret('right');
   }
 
-  /** Runs the commands from the documentation, with another port for each namespace. */
-  async #allowLogin(account: string): Promise<void> {
-    const programs = join(kubernetes.directory, `bin-${this.#namespace}`);
-    await mkdir(programs);
-    await symlink(await serverBinary(this.#namespace === 'vault' ? VAULT : OPENBAO), join(programs, 'vault'));
-    const [port] = await freePorts('127.0.0.1', 1);
-    const script = documentedBlock('vault auth enable', this.#namespace)
-      .replace('8200 &', `${port}:8200 &\nuntil vault status; do sleep 0.1; done`)
-      .replace('export VAULT_ADDR=http://127.0.0.1:8200\n', '')
-      .replace('vault login\n', '')
-      .replace('names=vault-snapshotd', `names=${account}`);
-    const { PATH } = kubernetes.env;
-    const [VAULT_ADDR, VAULT_TOKEN] = [`http://127.0.0.1:${port}`, this.servers.rootToken];
-    await promisify(execFile)('bash', ['-emc', script], {
-      cwd: ROOT,
-      env: { ...kubernetes.env, PATH: `${programs}:${PATH}`, VAULT_ADDR, VAULT_TOKEN },
-    });
-  }
-
-  async allowSnapshots(): Promise<void> {
-    const policy = await readFile(join(ROOT, 'docs/policy.hcl'), 'utf8');
-    await this.servers.requestLeader('PUT', 'sys/policies/acl/vault-snapshotd', { policy });
+  /** Unseals the first node, then joins and unseals the others. */
+  async unsealAndJoin(): Promise<void> {
+    const [first = '', ...others] = this.servers.pods;
+    await this.servers.unseal([first]);
+    for (const pod of others) {
+      const command = documentedBlock('raft join', this.servers.name).replace(/exec \S+/, `exec ${pod}`);
+      const isUp = async () => (await this.servers.request(pod, 'GET', 'sys/seal-status')).status === 200;
+      await until(`${pod} to start`, isUp);
+      await until(`${pod} to join`, () => runShell(command));
+      await this.servers.unseal([pod]);
+    }
   }
 
   async writeSecret(value: string): Promise<void> {
@@ -190,12 +179,7 @@ class Operator {
     overrides: object,
     ...args: readonly string[]
   ): Promise<string> {
-    const files = [documentedValues().get(file), this.#settings(), overrides].map(async (values, index) => {
-      const path = join(kubernetes.directory, `${this.#namespace}-${release}-${index}.json`);
-      await writeFile(path, JSON.stringify(values));
-      return ['--values', path];
-    });
-    const values = (await Promise.all(files)).flat();
+    const values = await this.#writeValues(release, file, overrides);
     return await kubernetes.helm(
       'upgrade',
       '--install',
@@ -208,42 +192,32 @@ class Operator {
     );
   }
 
-  /**
-   * Installs or upgrades a chart that has extra objects, like the charts of Vault and OpenBao, with the hook
-   * from the documentation. Rejects if the hook fails.
-   */
-  async upgradeServers(version: string, ...args: readonly string[]): Promise<void> {
-    const chart = join(kubernetes.directory, `servers-${this.#namespace}`);
-    await mkdir(join(chart, 'templates'), { recursive: true });
-    await writeFile(join(chart, 'Chart.yaml'), 'apiVersion: v2\nname: servers\nversion: 1.0.0\n');
-    await writeFile(join(chart, 'templates/all.yaml'), SERVERS_TEMPLATE);
-    const env = [
-      { name: 'AWS_ACCESS_KEY_ID', value: ACCOUNT.accessKeyId },
-      { name: 'AWS_SECRET_ACCESS_KEY', value: ACCOUNT.secretAccessKey },
-    ];
-    const values = documentedHook(`${IMAGE}:${PACKAGE.version}`, env);
-    await writeFile(join(chart, 'values.yaml'), JSON.stringify(values));
-    const command = ['upgrade', '--install', 'servers', chart, '--namespace', this.#namespace];
-    await kubernetes.helm(...command, `--set=version=${version}`, ...args);
+  /** Runs the block in the documentation that installs this release, and resolves with its output. */
+  async installAsDocumented(release: string, file: string, overrides: object): Promise<string> {
+    const values = await this.#writeValues(release, file, overrides);
+    const commands = documentedBlock(`helm install ${release}`, this.servers.name);
+    return await runShell(commands.replace(`--values ${file}`, values.join(' ')));
   }
 
-  async serversVersion(): Promise<string> {
-    return await this.kubectl('get', 'configmap', 'servers', '--output=jsonpath={.data.version}');
+  /** Writes the values to files, and returns the arguments for Helm. */
+  async #writeValues(release: string, file: string, overrides: object): Promise<readonly string[]> {
+    const layers = [documentedValues(this.servers.name).get(file), this.#settings(), overrides];
+    const args = layers.map(async (values, index) => {
+      const path = join(kubernetes.directory, `${this.#namespace}-${release}-${index}.json`);
+      await writeFile(path, JSON.stringify(values));
+      return `--values=${path}`;
+    });
+    return await Promise.all(args);
   }
 
   #settings(): object {
     const s3 = { s3_endpoint: `http://${kubernetes.node}:9000`, s3_force_path_style: true };
-    const variable = (envName: string, secretKey: string) => ({ envName, secretName: 's3', secretKey });
     return {
       image: { repository: IMAGE },
       config: {
-        addr: [`http://${this.#namespace}-active:8200`],
         aws_storage: { ...s3, s3_key_prefix: `vault/${this.#namespace}` },
       },
-      extraSecretEnvironmentVars: [
-        variable('AWS_ACCESS_KEY_ID', 'id'),
-        variable('AWS_SECRET_ACCESS_KEY', 'key'),
-      ],
+      envFrom: [{ secretRef: { name: 's3' } }],
       networkPolicy: {
         egress: [
           { to: [{ ipBlock: { cidr: `${kubernetes.node}/32` } }], ports: [{ port: 9000, protocol: 'TCP' }] },
@@ -265,7 +239,8 @@ class Operator {
 
   /** Returns the name of the daemon's pod, as soon as it is ready and no other one is left. */
   async pod(): Promise<string> {
-    const selector = '--selector=app.kubernetes.io/instance=vault-snapshotd';
+    const selector =
+      '--selector=app.kubernetes.io/instance=vault-snapshotd,app.kubernetes.io/name=vault-snapshotd';
     return await until('the pod of the daemon', async () => {
       const { items } = JSON.parse(await this.kubectl('get', 'pods', selector, '--output=json')) as PodList;
       const [pod, ...others] = items;
@@ -300,12 +275,15 @@ class Operator {
   }
 
   /**
-   * Runs the only command in docs/kubernetes.md that contains this text, in a terminal. Resolves with its
+   * Runs the only block in docs/kubernetes.md that contains this text, in a terminal. Resolves with its
    * output.
    */
-  async recover(text: string, dialog: Dialog, replace = (command: string) => command): Promise<string> {
-    const command = replace(documentedBlock(text, this.#namespace));
-    const terminal = new Terminal(['sh', '-c', command], kubernetes.env as Record<string, string>);
+  async follow(text: string, dialog: Dialog, replace = (command: string) => command): Promise<string> {
+    const command = replace(documentedBlock(text, this.servers.name));
+    const terminal = new Terminal(
+      ['env', `--chdir=${ROOT}`, 'sh', '-ec', command],
+      kubernetes.env as Record<string, string>,
+    );
     for (const [question, answer] of dialog) {
       await terminal.until(question);
       if (typeof answer === 'string') terminal.type(`${answer}\n`);
@@ -336,19 +314,27 @@ itConcurrent(
   async () => {
     const image = 'openbao/openbao:2.7.2';
     await kubernetes.addImage({ name: image, program: await serverBinary(OPENBAO) });
-    const servers = new ServerSet(kubernetes, { name: 'openbao', image, replicas: 3 });
+    const servers = new ServerSet(kubernetes, { name: 'openbao', image, replicas: 3, hasTls: true });
     const operator = new Operator('openbao', servers);
     await operator.prepare();
     const claim = { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '1Gi' } } };
     const metadata = { name: 'snapshots', namespace: 'openbao' };
     await kubernetes.apply([{ apiVersion: 'v1', kind: 'PersistentVolumeClaim', metadata, spec: claim }]);
+    const documented = documentedValues().get('values.yaml') as Record<
+      'extraVolumes' | 'extraVolumeMounts',
+      readonly object[]
+    >;
     const daemon = {
       podLabels: { 'is-drained': 'yes' },
       config: { local_storage: { path: '/snapshots' } },
-      extraVolumes: [{ name: 'snapshots', persistentVolumeClaim: { claimName: 'snapshots' } }],
-      extraVolumeMounts: [{ name: 'snapshots', mountPath: '/snapshots' }],
+      extraVolumes: [
+        ...documented.extraVolumes,
+        { name: 'snapshots', persistentVolumeClaim: { claimName: 'snapshots' } },
+      ],
+      extraVolumeMounts: [...documented.extraVolumeMounts, { name: 'snapshots', mountPath: '/snapshots' }],
     };
-    await operator.install('vault-snapshotd', 'values.yaml', daemon, '--wait', '--timeout=180s');
+    const installed = await operator.installAsDocumented('vault-snapshotd', 'values.yaml', daemon);
+    expect(installed).not.toContain('unencrypted');
     const isGood = async () => (await operator.run('status')).includes('2 destinations up to date');
     await until('the first snapshot', isGood);
 
@@ -395,7 +381,8 @@ itConcurrent(
 
     // An invalid configuration is reported, and a valid one replaces it. Neither needs a new pod.
     const pod = await operator.pod();
-    await install('--set=config.timezone=Mars');
+    await expect(install('--set=config.timezone=Mars')).rejects.toThrow('post-upgrade');
+    expect(await operator.kubectl('logs', 'vault-snapshotd-check')).toContain('timezone');
     await until('the invalid configuration', async () =>
       (await operator.problems()).includes('configuration'),
     );
@@ -403,27 +390,45 @@ itConcurrent(
     await until('the valid configuration', isGood);
     expect(await operator.pod()).toBe(pod);
 
+    expect(await operator.follow('snapshot --keep', [])).toContain('raft_snapshot');
+
     const drill = {
-      drill: { serverImage: image, serverProgram: '/bin/bao' },
+      drill: { serverImage: image, serverProgram: 'bao' },
       config: { drill: { probe: [`${kubernetes.node}:5432`] } },
     };
-    await operator.install('vault-drill', 'drill.yaml', drill);
-    await operator.kubectl('create', 'job', '--from=cronjob/vault-drill-vault-snapshotd', 'first-drill');
-    expect(await operator.finish('job/first-drill')).toContain('accepted, not opened');
+    expect(await operator.installAsDocumented('vault-drill', 'drill.yaml', drill)).toContain(
+      'accepted, not opened',
+    );
+    await kubernetes.helm('test', 'vault-drill', '--namespace=openbao');
 
     const { token, keys } = operator;
     const yes: Dialog = [['[y/N] ', 'y']];
     await servers.requestLeader('DELETE', 'secret/metadata/team/db');
     expect(await operator.readSecret()).toBeUndefined();
-    await operator.recover('-- recover', [...token, ...keys, ...yes]);
+    await operator.follow('-- recover', [...token, ...keys, ...yes]);
     expect(await operator.readSecret()).toBe('right');
 
-    expect(await operator.recover('-- drill', [HINT, ...keys])).toContain('restored and read');
+    // A pod is left over if kubectl loses its connection. That must not block the next recovery.
+    const leaveBehind = (command: string) =>
+      command.replace('--rm --stdin --tty', '').replace(/-- recover .*/, '-- version');
+    await operator.follow('-- recover', [], leaveBehind);
+    await operator.kubectl(
+      'wait',
+      'pod/recovery',
+      '--for=jsonpath={.status.phase}=Succeeded',
+      '--timeout=180s',
+    );
+    const expectOomScore = async () => {
+      const read = ['exec', 'recovery', '--container=server', '--', 'cat', '/proc/1/oom_score_adj'];
+      expect(await operator.kubectl(...read)).toBe('1000\n');
+    };
+    const drilled = await operator.follow('-- drill', [HINT, ['', expectOomScore], ...keys]);
+    expect(drilled).toContain('restored and read');
 
     await operator.writeSecret('wrong');
     const { cluster_name: name } = (await servers.request(leader, 'GET', 'sys/seal-status')).json;
     const restore = (command: string) => command.replace(/-- recover .*/, '-- restore');
-    const restored = await operator.recover('-- recover', [...token, ['to continue', String(name)]], restore);
+    const restored = await operator.follow('-- recover', [...token, ['to continue', String(name)]], restore);
     expect(restored).toMatch(/restart openbao-\d/);
     expect(await operator.readSecret()).toBe('right');
 
@@ -435,7 +440,9 @@ itConcurrent(
 
     await servers.destroy();
     await servers.install();
-    await operator.recover('-- bootstrap', [['waiting for you to unseal it', () => servers.unseal()]]);
+    const withoutTls = (command: string) => `${command.replace('https:', 'http:').trim()} || echo refused`;
+    expect(await operator.follow('-- bootstrap', [], withoutTls)).toMatch(/^refused$/m);
+    await operator.follow('-- bootstrap', [['waiting for you to unseal it', () => operator.unsealAndJoin()]]);
     expect(await operator.readSecret()).toBe('right');
   },
 );
@@ -445,9 +452,9 @@ itConcurrent(
   async () => {
     const image = 'hashicorp/vault:1.21';
     await kubernetes.addImage({ name: image, program: await serverBinary(VAULT) });
-    const servers = new ServerSet(kubernetes, { name: 'vault', image, replicas: 1 });
+    const servers = new ServerSet(kubernetes, { name: 'vault', image, replicas: 1, hasTls: true });
     const operator = new Operator('vault', servers);
-    await operator.prepare('vault-snapshotd,vault');
+    await operator.prepare();
 
     await operator.install('vault-snapshotd', 'values.yaml', { mode: 'cronjob' });
     await operator.kubectl('create', 'job', '--from=cronjob/vault-snapshotd', 'first-snapshot');
@@ -461,23 +468,25 @@ itConcurrent(
       /destination_snapshots\S+ 1$/m.test((await kubernetes.request('GET', metrics)).text),
     );
 
-    // A hook takes a snapshot before each upgrade. If it fails, nothing is upgraded.
-    await operator.upgradeServers('first');
-    const before = await operator.snapshots();
-    await operator.upgradeServers('second');
-    expect(await operator.snapshots()).toHaveLength(before.length + 1);
-    await servers.requestLeader('PUT', 'sys/policies/acl/vault-snapshotd', { policy: 'path "none" {}' });
-    await expect(operator.upgradeServers('third')).rejects.toThrow('pre-upgrade');
-    expect(await operator.serversVersion()).toBe('second');
-    await operator.upgradeServers('third', '--no-hooks');
-    expect(await operator.serversVersion()).toBe('third');
-    await operator.allowSnapshots();
+    // A release with another name has its own service account, which the role must allow.
+    const hourly = { mode: 'cronjob', cronjob: { suspend: true }, persistence: { enabled: false } };
+    await operator.install('hourly', 'values.yaml', { ...hourly, serviceAccount: { audience: 'vault' } });
+    const test = () => kubernetes.helm('test', 'hourly', '--namespace=vault');
+    await expect(test()).rejects.toThrow('hourly-vault-snapshotd-test');
+    const refusal = await operator.kubectl('logs', 'hourly-vault-snapshotd-test');
+    expect(refusal).toContain("allows this pod's service account");
+    expect(refusal).not.toMatch(/secret_id|systemctl/);
+    const role = { bound_service_account_names: 'hourly-vault-snapshotd,vault', audience: 'vault' };
+    await servers.requestLeader('PUT', 'auth/kubernetes/role/vault-snapshotd', role);
+    await test();
 
     // The chart's notes contain values for the Vault chart.
     const notes = await operator.install('sidecar', 'values.yaml', {
       mode: 'sidecar',
+      serviceAccount: { audience: 'vault' },
       config: { addr: null },
     });
+    await kubernetes.helm('test', 'sidecar', '--namespace=vault');
     const server = serverValuesIn(notes);
     await servers.install(server);
     await operator.kubectl('delete', 'pod', 'vault-0');
@@ -488,7 +497,7 @@ itConcurrent(
     await servers.destroy();
     await servers.install(server);
     await until('the sidecar', () => operator.kubectl(...status.slice(0, 5), 'version'));
-    await operator.recover('vault-snapshotd bootstrap --keys', operator.keys);
+    await operator.follow('vault-snapshotd bootstrap --keys', operator.keys);
     expect(await operator.readSecret()).toBe('right');
   },
 );
@@ -504,12 +513,14 @@ itConcurrent(
       namespace,
       image,
       replicas: 3,
+      hasTls: true,
+      hasRetryJoin: true,
       seal: await startKms(),
     });
     const operator = new Operator(namespace, servers);
     await operator.createNamespace();
     const install = (config: object) => {
-      const peers = servers.pods.map((pod) => `http://${pod}.openbao-internal:8200`);
+      const peers = servers.pods.map((pod) => `https://${pod}.openbao-internal:8200`);
       const values = {
         mode: 'cronjob',
         persistence: { enabled: false },
@@ -533,7 +544,7 @@ itConcurrent(
     await servers.init();
     await servers.requestLeader('PUT', 'sys/mounts/secret', { type: 'kv', options: { version: '2' } });
     await operator.writeSecret('right');
-    await install({ addr: ['http://openbao-active:8200'], token: servers.rootToken });
+    await install({ token: servers.rootToken });
     await operator.kubectl('create', 'job', '--from=cronjob/vault-snapshotd', 'first-snapshot');
     await operator.finish('job/first-snapshot');
 

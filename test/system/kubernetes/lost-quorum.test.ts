@@ -32,7 +32,7 @@ it.each([
   await kubernetes.addImage({ name: image, program: await serverBinary(source) });
   const metadata = { name };
   await kubernetes.apply([{ apiVersion: 'v1', kind: 'Namespace', metadata }]);
-  const servers = new ServerSet(kubernetes, { name, image, replicas: 3 });
+  const servers = new ServerSet(kubernetes, { name, image, replicas: 3, hasRetryJoin: true });
   await servers.install();
   await servers.init();
   await servers.unseal();

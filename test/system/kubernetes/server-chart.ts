@@ -1,17 +1,24 @@
-/** The values for `serverChart`. */
+/** The values for `serverChart`. Only add what the values of the official charts can set, too. */
 export interface ServerChart {
   readonly name: 'openbao' | 'vault';
   /** By default, the namespace is the same as the name. */
   readonly namespace?: string;
   readonly image: string;
   readonly replicas: number;
-  /** Overrides the chart's default. */
+  /** Whether the nodes use the certificate in the Secret `vault-ha-tls`. */
+  readonly hasTls?: boolean;
+  /** Whether the configuration has `retry_join`. By default, an operator has to join each node. */
+  readonly hasRetryJoin?: boolean;
+  /** Overrides the default of OpenBao's chart. */
   readonly podManagementPolicy?: 'Parallel';
   /** The `seal` stanza for auto-unseal. */
   readonly seal?: string;
   readonly extraContainers?: readonly object[];
+  /** As in Helm, this replaces the list, so with TLS, it must contain `TLS_VOLUME`. */
   readonly volumes?: readonly object[];
 }
+
+export const TLS_VOLUME = { name: 'tls', secret: { secretName: 'vault-ha-tls' } };
 
 const PORTS = [
   { name: 'http', port: 8200 },
@@ -20,10 +27,12 @@ const PORTS = [
 
 /**
  * Returns the same resources as the official OpenBao and Vault charts, with their names, labels and defaults.
+ * Two more of their values are set: restricted security contexts, and a quick readiness probe with a path.
  */
 export function serverChart(values: ServerChart): readonly object[] {
-  const { name, image, replicas, podManagementPolicy, extraContainers = [], volumes = [] } = values;
-  const { namespace = name, seal = '' } = values;
+  const { name, image, replicas, podManagementPolicy, extraContainers = [], hasTls, hasRetryJoin } = values;
+  const { namespace = name, seal = '', volumes = hasTls ? [TLS_VOLUME] : [] } = values;
+  const scheme = hasTls ? 'https' : 'http';
   const isOpenBao = name === 'openbao';
   const variable = (key: string) => `${isOpenBao ? 'BAO' : 'VAULT'}_${key}`;
   const selector = {
@@ -41,20 +50,22 @@ export function serverChart(values: ServerChart): readonly object[] {
   const account = { kind: 'ServiceAccount', name, namespace };
   const podVariable = (name: string, fieldPath: string) => ({ name, valueFrom: { fieldRef: { fieldPath } } });
   const peers = Array.from(
-    { length: replicas },
-    (_, index) => `http://${name}-${index}.${name}-internal:8200`,
+    { length: hasRetryJoin ? replicas : 0 },
+    (_, index) => `${scheme}://${name}-${index}.${name}-internal:8200`,
   );
+  const certificate = 'tls_cert_file = "/tls/vault.crt"\ntls_key_file = "/tls/vault.key"';
+  const leaderCa = hasTls ? 'leader_ca_cert_file = "/tls/vault.ca"' : '';
   const config = `
     ui = true
     disable_mlock = true
     listener "tcp" {
-      tls_disable = true
+      ${hasTls ? certificate : 'tls_disable = true'}
       address = "[::]:8200"
       cluster_address = "[::]:8201"
     }
     storage "raft" {
       path = "/${name}/data"
-      ${peers.map((peer) => `retry_join { leader_api_addr = "${peer}" }`).join('\n')}
+      ${peers.map((peer) => `retry_join {\nleader_api_addr = "${peer}"\n${leaderCa}\n}`).join('\n')}
     }
     service_registration "kubernetes" {}
     ${seal}`;
@@ -120,20 +131,26 @@ export function serverChart(values: ServerChart): readonly object[] {
                   podVariable('HOSTNAME', 'metadata.name'),
                   podVariable(variable('K8S_POD_NAME'), 'metadata.name'),
                   podVariable(variable('K8S_NAMESPACE'), 'metadata.namespace'),
-                  { name: variable('ADDR'), value: 'http://127.0.0.1:8200' },
-                  { name: variable('API_ADDR'), value: 'http://$(POD_IP):8200' },
+                  { name: variable('ADDR'), value: `${scheme}://127.0.0.1:8200` },
+                  { name: variable('API_ADDR'), value: `${scheme}://$(POD_IP):8200` },
                   { name: variable('CLUSTER_ADDR'), value: `https://$(HOSTNAME).${name}-internal:8201` },
                   { name: 'HOME', value: '/tmp' },
+                  ...(hasTls ? [{ name: variable('CACERT'), value: '/tls/vault.ca' }] : []),
                 ],
                 securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } },
                 readinessProbe: {
-                  httpGet: { path: '/v1/sys/health?standbyok=true', port: 8200 },
+                  httpGet: {
+                    path: '/v1/sys/health?standbyok=true',
+                    port: 8200,
+                    scheme: scheme.toUpperCase(),
+                  },
                   periodSeconds: 1,
                 },
                 volumeMounts: [
                   { name: 'data', mountPath: `/${name}/data` },
                   { name: 'config', mountPath: '/config' },
                   { name: 'tmp', mountPath: '/tmp' },
+                  ...(hasTls ? [{ name: 'tls', mountPath: '/tls' }] : []),
                 ],
               },
               ...extraContainers,

@@ -1,3 +1,6 @@
+import { mkdtemp } from 'node:fs/promises';
+import { join } from 'node:path';
+import { Authority } from '../../support/helpers/certificates.ts';
 import type { TestResponse } from '../../support/helpers/send-request.ts';
 import { until } from '../../support/helpers/wait.ts';
 import type { Kubernetes } from '../../support/servers/hosts/kubernetes.ts';
@@ -20,8 +23,21 @@ export class ServerSet {
     this.#namespace = chart.namespace ?? chart.name;
   }
 
+  get name(): string {
+    return this.#chart.name;
+  }
+
   get pods(): readonly string[] {
     return Array.from({ length: this.#chart.replicas }, (_, index) => `${this.#chart.name}-${index}`);
+  }
+
+  /** Creates the Secret for TLS. The certificate only has the names that docs/kubernetes.md asks for. */
+  async createCertificate(): Promise<void> {
+    const authority = await Authority.create(await mkdtemp(join(this.#kubernetes.directory, 'tls-')));
+    const names = [`DNS:*.${this.name}-internal`, 'IP:127.0.0.1'];
+    const { certFile, keyFile } = await authority.issue('server', { usage: 'server', names });
+    const files = [`vault.ca=${authority.caFile}`, `vault.crt=${certFile}`, `vault.key=${keyFile}`];
+    await this.#kubectl('create', 'secret', 'generic', 'vault-ha-tls', `--from-file=${files.join()}`);
   }
 
   async install(overrides: Partial<ServerChart> = {}): Promise<void> {
@@ -91,7 +107,8 @@ export class ServerSet {
     path: string,
     body?: object,
   ): Promise<TestResponse> {
-    const url = `api/v1/namespaces/${this.#namespace}/${target}:8200/proxy/v1/${path}`;
+    const endpoint = this.#chart.hasTls ? target.replace('/', '/https:') : target;
+    const url = `api/v1/namespaces/${this.#namespace}/${endpoint}:8200/proxy/v1/${path}`;
     return await this.#kubernetes.request(method, url, { body, token: this.rootToken });
   }
 

@@ -193,6 +193,15 @@ google_storage: {prefix: x}
   });
 
   it.each([
+    [{}, []],
+    [{ token: 'a-long-token-of-a-test' }, [expect.stringContaining('are sent unencrypted')]],
+  ])('only causes a warning about the listener of a pod if it has a token: %j', async (keys, expected) => {
+    const files = { 'snapshot.json': { ...LOCAL, ...LOGIN, listen: { address: '0.0.0.0:9217', ...keys } } };
+    const { warnings } = await loadValid(files, { env: { KUBERNETES_SERVICE_HOST: '10.96.0.1' } });
+    expect(warnings).toEqual(expected);
+  });
+
+  it.each([
     { addr: 'http://localhost.example.com:8200' },
     { addr: ['http://127.0.0.1:8200', 'http://127.0.0.1.example.com:8200'] },
     { listen: { address: 'localhost.example.com:9217' } },

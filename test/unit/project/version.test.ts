@@ -8,7 +8,7 @@ it.each([
   { path: 'charts/vault-snapshotd/Chart.yaml', pattern: /^(?:version|appVersion): (.*)$/gm, places: 2 },
   { path: 'charts/vault-snapshotd/README.md', pattern: /vault-snapshotd:(\d[\d.]*)/g, places: 2 },
   { path: 'docs/installing.md', pattern: /vault-snapshotd:(\d[\d.]*)/g, places: 3 },
-  { path: 'docs/kubernetes.md', pattern: /vault-snapshotd:(\d[\d.]*)/g, places: 3 },
+  { path: 'docs/kubernetes.md', pattern: /vault-snapshotd:(\d[\d.]*)/g, places: 2 },
   { path: '.github/ISSUE_TEMPLATE/bug.yaml', pattern: /vault-snapshotd (\d[^,]*),/g, places: 1 },
 ])('is the same in $path as in package.json', ({ path, pattern, places }) => {
   const found = [...readRepositoryFile(path).matchAll(pattern)].map(([, each]) => each);

@@ -15,7 +15,7 @@ async function loadFile(file: object, env = {}) {
 }
 
 describe('a configuration from the Lucretius agent', () => {
-  it('works unchanged', async () => {
+  it('loads when its sample is filled in', async () => {
     const loaded = await writeAndLoad(await readFixture('lucretius-filled.json'));
     expect(loaded).toMatchObject({
       ignored: [],

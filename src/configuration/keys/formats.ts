@@ -12,8 +12,10 @@ import { type OpenSecret, parseReference } from '../secret-reference.ts';
 import { parseDuration } from './duration.ts';
 import {
   acceptedKeys,
+  defineField,
   describeFields,
   fieldWithRule,
+  type KeyDescription,
   LineSchema,
   type ObjectSchema,
   OPTIONAL_FLAG,
@@ -32,8 +34,8 @@ export interface Format<Value> {
   readonly rule: string;
   /** Whether the strings in such a value are secrets, unless they are part of a reference. */
   readonly isSecret?: true;
-  /** If the value can be an object with fixed keys, the rule for each of them. */
-  readonly fields?: Readonly<Record<string, string>>;
+  /** If the value can be an object with fixed keys, the description of each of them. */
+  readonly fields?: Readonly<Record<string, KeyDescription>>;
   /**
    * Normalizes a string from the file, a variable or a default, before it is validated. It must not throw.
    */
@@ -202,10 +204,20 @@ export interface Webhook {
  * below validates those fields as secrets.
  */
 const WebhookSchema = v.strictObject({
-  url: fieldWithRule(v.unknown(), secret.rule),
-  format: optionalField(v.picklist(WEBHOOK_FORMATS), `one of ${WEBHOOK_FORMATS.join(', ')}`),
-  headers: optionalField(v.unknown(), secrets.rule),
-  secret: optionalField(v.unknown(), secret.rule),
+  url: defineField(fieldWithRule(v.unknown(), secret.rule), 'URL that alerts are posted to.'),
+  format: defineField(
+    optionalField(v.picklist(WEBHOOK_FORMATS), `one of ${WEBHOOK_FORMATS.join(', ')}`),
+    'Message format: our own JSON, or that of Microsoft Teams or PagerDuty. Default: `json`.',
+  ),
+  headers: defineField(
+    optionalField(v.unknown(), 'an object such as {"Authorization": {"file": "/path"}}'),
+    'Additional HTTP headers, such as `Authorization`.',
+  ),
+  secret: defineField(
+    optionalField(v.unknown(), secret.rule),
+    'Key that signs each JSON message with HMAC-SHA256. For `pagerduty`: the integration key, which is ' +
+      'required.',
+  ),
 });
 
 const webhook: Format<Webhook> = {
@@ -231,10 +243,19 @@ const VAULT_PATH = /^[\w.+@~-]+(\/[\w.+@~-]+)*$/;
 const VaultPathSchema = v.pipe(v.string(), v.regex(VAULT_PATH));
 
 const CanarySchema = v.strictObject({
-  mount: fieldWithRule(VaultPathSchema, 'the path of a KV engine, such as "secret"'),
-  path: optionalField(VaultPathSchema, 'the path of a secret, such as "check_timestamp"'),
-  namespace: optionalField(VaultPathSchema, 'the path of a namespace, such as "team"'),
-  required: OPTIONAL_FLAG,
+  mount: defineField(
+    fieldWithRule(VaultPathSchema, 'the path of a KV engine, such as "secret"'),
+    'Mount path of the KV secrets engine that holds the canary.',
+  ),
+  path: defineField(
+    optionalField(VaultPathSchema, 'the path of a secret, such as "check_timestamp"'),
+    'Path of the canary in that secrets engine. Default: `check_timestamp`.',
+  ),
+  namespace: defineField(
+    optionalField(VaultPathSchema, 'the path of a namespace, such as "team"'),
+    'Namespace of that secrets engine. Default: the root namespace.',
+  ),
+  required: defineField(OPTIONAL_FLAG, 'Take no snapshot if the canary cannot be written. Default: `false`.'),
 });
 
 interface Canary {
@@ -264,7 +285,10 @@ const address = stringMatching(
 );
 
 const ABSOLUTE_PATH = fieldWithRule(v.pipe(LineSchema, v.startsWith('/')), path.rule);
-const CertificateSchema = v.strictObject({ cert: ABSOLUTE_PATH, key: ABSOLUTE_PATH });
+const CertificateSchema = v.strictObject({
+  cert: defineField(ABSOLUTE_PATH, 'PEM file with the server certificate, followed by any intermediate CAs.'),
+  key: defineField(ABSOLUTE_PATH, 'PEM file with the private key of `cert`.'),
+});
 
 /** A schedule without its time zone, which comes from the separate configuration key `timezone`. */
 export type Frequency =

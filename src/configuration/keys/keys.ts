@@ -9,7 +9,7 @@
 
 import * as v from 'valibot';
 import { defineKey, type KeyDefinitions, type Values } from './key-definition.ts';
-import { OPTIONAL_FLAG, OPTIONAL_TEXT } from './objects.ts';
+import { defineField, OPTIONAL_FLAG, OPTIONAL_TEXT } from './objects.ts';
 
 export interface AuthMethodRules {
   readonly requiredKeys?: readonly ('role_id' | 'secret_id' | 'token' | 'vault_auth_role')[];
@@ -42,24 +42,58 @@ export const AUTH_METHOD_RULES = {
 } as const satisfies Record<string, AuthMethodRules>;
 
 const AuthOptionsSchema = v.strictObject({
-  // AppRole:
-  wrapped: OPTIONAL_FLAG,
-  unlimited_uses: OPTIONAL_FLAG,
-  // Kubernetes:
-  jwt_path: OPTIONAL_TEXT,
-  // AWS:
-  region: OPTIONAL_TEXT,
-  server_id: OPTIONAL_TEXT,
-  // Google Cloud:
-  service_account: OPTIONAL_TEXT,
-  // Azure:
-  resource: OPTIONAL_TEXT,
-  client_id: OPTIONAL_TEXT,
-  subscription_id: OPTIONAL_TEXT,
-  resource_group_name: OPTIONAL_TEXT,
-  resource_id: OPTIONAL_TEXT,
-  vm_name: OPTIONAL_TEXT,
-  vmss_name: OPTIONAL_TEXT,
+  wrapped: defineField(
+    OPTIONAL_FLAG,
+    'For `approle`: `secret_id` is a response-wrapping token, which the daemon unwraps.',
+  ),
+  unlimited_uses: defineField(
+    OPTIONAL_FLAG,
+    'For `approle`: the secret ID has no use limit. If the daemon cannot look it up, it tests it with a ' +
+      'daily login.',
+  ),
+  jwt_path: defineField(
+    OPTIONAL_TEXT,
+    'For `k8s`: file with the service account token. Default: the one that Kubernetes mounts in the pod.',
+  ),
+  region: defineField(
+    OPTIONAL_TEXT,
+    'For `aws`: region of the STS endpoint that Vault uses. Default: the global endpoint.',
+  ),
+  server_id: defineField(
+    OPTIONAL_TEXT,
+    'For `aws`: the `iam_server_id_header_value` that the auth method requires.',
+  ),
+  service_account: defineField(
+    OPTIONAL_TEXT,
+    'For `gcp`: email address of the service account, for a role of type `iam`. Default: the identity of ' +
+      'the virtual machine (type `gce`).',
+  ),
+  resource: defineField(
+    OPTIONAL_TEXT,
+    'For `azure`: resource to request the token for, as configured in the auth method. Default: ' +
+      '`https://management.azure.com/`.',
+  ),
+  client_id: defineField(
+    OPTIONAL_TEXT,
+    'For `azure`: client ID that selects a managed identity or workload identity.',
+  ),
+  subscription_id: defineField(
+    OPTIONAL_TEXT,
+    'For `azure`: subscription of this host, which Vault checks against the role.',
+  ),
+  resource_group_name: defineField(
+    OPTIONAL_TEXT,
+    'For `azure`: resource group of this host, which Vault checks against the role.',
+  ),
+  resource_id: defineField(
+    OPTIONAL_TEXT,
+    'For `azure`: full resource ID of this host, if it is not a virtual machine or in a scale set.',
+  ),
+  vm_name: defineField(OPTIONAL_TEXT, 'For `azure`: name of this virtual machine.'),
+  vmss_name: defineField(
+    OPTIONAL_TEXT,
+    'For `azure`: name of the scale set that this virtual machine belongs to.',
+  ),
 });
 
 /** The name of the file in which the command `init` saves the signing key. */
@@ -110,11 +144,7 @@ export const GENERAL_KEYS = {
   token_path: defineKey('keyFile', 'File with a Vault token, such as a Vault Agent sink.'),
   vault_auth_role: defineKey('text', 'Role name, for auth methods other than AppRole.'),
   vault_auth_path: defineKey('mount', 'Mount path of the auth method. Default: its name.'),
-  vault_auth_options: defineKey(
-    AuthOptionsSchema,
-    'Options of the auth method. approle: `wrapped`, `unlimited_uses`. k8s: `jwt_path`. ' +
-      'aws: `region`, `server_id`. gcp: `service_account`. azure: `resource`, `client_id`, and login parameters such as `vm_name`.',
-  ),
+  vault_auth_options: defineKey(AuthOptionsSchema, 'Options of the auth method.'),
 
   frequency: defineKey('frequency', 'Snapshot interval, or a cron expression.', {
     default: '1h',

@@ -36,16 +36,32 @@ export function acceptedKeys({ entries }: ObjectSchema): readonly string[] {
   return Object.keys(entries).filter((key) => !isRefused(entries[key]));
 }
 
-/** Returns the rule of each accepted field, for the reference. A field inside a field has a dotted name. */
-export function describeFields(schema: ObjectSchema): Readonly<Record<string, string>> {
-  const rules: Record<string, string> = {};
+/** Adds the description for operators, in Markdown. The reference cannot be generated if a field has none. */
+export function defineField<Schema extends v.GenericSchema>(schema: Schema, doc: string): Schema {
+  return { ...schema, doc };
+}
+
+/** What the reference says about a key or a field: what it does, and which values it accepts. */
+export interface KeyDescription {
+  readonly doc: string;
+  readonly rule: string;
+}
+
+/** Describes each accepted field, for the reference. A field inside a field has a dotted name. */
+export function describeFields(schema: ObjectSchema, prefix = ''): Readonly<Record<string, KeyDescription>> {
+  const descriptions: Record<string, KeyDescription> = {};
   for (const key of acceptedKeys(schema)) {
     const field = schema.entries[key]!;
-    rules[key] = v.getDescription(field) ?? '';
-    for (const innerKey of Object.keys(fieldOf(fieldOf(field, 'wrapped'), 'entries') ?? {}))
-      rules[`${key}.${innerKey}`] = `see \`${key}\``;
+    const name = `${prefix}${key}`;
+    descriptions[name] = { doc: String(fieldOf(field, 'doc') ?? ''), rule: v.getDescription(field) ?? '' };
+    const inner = fieldOf(field, 'wrapped');
+    if (isObjectSchema(inner)) Object.assign(descriptions, describeFields(inner, `${name}.`));
   }
-  return rules;
+  return descriptions;
+}
+
+function isObjectSchema(schema: unknown): schema is ObjectSchema {
+  return fieldOf(schema, 'type') === 'strict_object';
 }
 
 /** A string without line breaks or other control characters. */

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { isRecord } from '../../base/fields.ts';
 import { formatDuration } from '../../base/units.ts';
 import { parseDuration } from './duration.ts';
-import { describeUnknownKey } from './objects.ts';
+import { describeUnknownKey, type KeyDescription } from './objects.ts';
 
 export const KEEP_ALL = { last: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0, yearly: 0, within_ms: 0 };
 
@@ -14,10 +14,26 @@ export type RetentionPolicy = Readonly<typeof KEEP_ALL>;
 
 const COUNT_RULES = ['last', 'hourly', 'daily', 'weekly', 'monthly', 'yearly'] as const;
 
+const SNAPSHOT_COUNT = 'a number of snapshots';
+
 export const RETENTION_FIELDS = {
-  ...Object.fromEntries(COUNT_RULES.map((rule) => [rule, 'a number of snapshots'])),
-  within: 'a duration, such as "30d"',
-};
+  last: { doc: 'Keep this many of the latest snapshots.', rule: SNAPSHOT_COUNT },
+  hourly: { doc: 'Keep one snapshot per hour, for this many hours that have one.', rule: SNAPSHOT_COUNT },
+  daily: {
+    doc: 'Keep one snapshot per day, for this many days that have one. Days begin at midnight UTC.',
+    rule: SNAPSHOT_COUNT,
+  },
+  weekly: {
+    doc: 'Keep one snapshot per week, for this many weeks that have one. Weeks begin on Monday.',
+    rule: SNAPSHOT_COUNT,
+  },
+  monthly: { doc: 'Keep one snapshot per month, for this many months that have one.', rule: SNAPSHOT_COUNT },
+  yearly: { doc: 'Keep one snapshot per year, for this many years that have one.', rule: SNAPSHOT_COUNT },
+  within: {
+    doc: 'Keep all snapshots up to this age. A gap between two snapshots counts as one interval at most.',
+    rule: 'a duration, such as "30d"',
+  },
+} satisfies Record<(typeof COUNT_RULES)[number] | 'within', KeyDescription>;
 
 /**
  * Parses the value of `retain`. Returns undefined if it is neither a whole number nor an object, and throws

@@ -10,6 +10,7 @@ import type { Diagnostics } from '../diagnostics.ts';
 import { FORMATS, type Format, formatOf, readWithFormat } from '../keys/formats.ts';
 import {
   flattenKeys,
+  isKeyDefinition,
   type KeyDefinition,
   type KeyDefinitions,
   mapKeys,
@@ -65,16 +66,20 @@ export function parseBlock<const Keys extends KeyDefinitions>(
   const { definitions, entries, prefix = '' } = block;
   const { errors, warnings } = diagnostics;
   const previousErrorCount = errors.length;
-  const candidates = findCandidates(block, env, diagnostics);
+  const origins = findOrigins(block, env, diagnostics);
+  const config = createConfig(definitions, origins, env);
+  const problems = findProblems(config);
+  const properties = config.getProperties();
 
   const settings = new Map<string, Setting>();
   let hasInvalidFrequency = false;
-  for (const { key, definition, origin } of candidates) {
-    const variable = origin.kind === 'variable' ? origin.name : undefined;
-    const config = createConfig(definition, variable, env);
-    const { value, problem } = validate(config, origin.kind === 'file' ? origin.entry : undefined);
+  for (const [key, definition] of flattenKeys(definitions)) {
+    const origin = origins.get(key);
+    if (!origin) continue;
+    const problem = problems.get(key);
     const fullKey = `${prefix}${key}`;
     if (problem === undefined) {
+      const value = unhide(key.split('.').reduce<unknown>((group, name) => fieldOf(group, name), properties));
       settings.set(key, { key, fullKey, definition, value, origin });
       continue;
     }
@@ -114,25 +119,25 @@ export function describeOrigin(origin: Origin): string {
 }
 
 export function isValidValue(definition: KeyDefinition, value: unknown): boolean {
-  return validate(createConfig(definition, undefined, {}), { value }).problem === undefined;
+  const origins = new Map<string, Origin>([['value', { kind: 'default' }]]);
+  const config = createConfig({ value: definition }, origins, {});
+  config.set('value', hideFromConvict(value));
+  return findProblems(config).size === 0;
 }
 
-/** A key that has to be validated, because it is required or has a value. */
-type Candidate = Pick<Setting, 'key' | 'definition' | 'origin'>;
-
 /** Returns the keys to validate, and decides for each whether the file, a variable or the default applies. */
-function findCandidates(block: Block, env: Environment, diagnostics: Diagnostics): readonly Candidate[] {
+function findOrigins(block: Block, env: Environment, diagnostics: Diagnostics): ReadonlyMap<string, Origin> {
   const { definitions, isListed = false } = block;
   const entriesByKey = resolveKeys(block, diagnostics);
-  const candidates: Candidate[] = [];
+  const origins = new Map<string, Origin>();
   for (const [key, definition] of flattenKeys(definitions)) {
     const origin = chooseOrigin(entriesByKey.get(key), findSetVariable(definition, env), isListed);
     // Skip the optional keys without a value. With a thousand clusters, the validation would spend most of
     // its time on those keys.
     const hasValue = origin.kind !== 'default' || definition.default !== null;
-    if (hasValue || definition.required) candidates.push({ key, definition, origin });
+    if (hasValue || definition.required) origins.set(key, origin);
   }
-  return candidates;
+  return origins;
 }
 
 /**
@@ -152,38 +157,68 @@ function chooseOrigin(entry: Entry | undefined, variable: string | undefined, is
   return variable === undefined ? { kind: 'default' } : { kind: 'variable', name: variable };
 }
 
-/**
- * Returns a schema for a single key. convict reports the problems of a whole schema in one message, but each of
- * ours needs its own file and line.
- */
+/** Returns convict's configuration for a whole block, in which each key has the value from its origin. */
 function createConfig(
-  { format, default: defaultValue }: KeyDefinition,
-  variable: string | undefined,
+  definitions: KeyDefinitions,
+  origins: ReadonlyMap<string, Origin>,
   env: Environment,
 ): convict.Config<Fields> {
-  const value = {
+  // Without these options, convict would read the environment and the arguments of the process.
+  const config = convict<Fields>(createSchema(definitions, origins) as convict.Schema<Fields>, {
+    env,
+    args: [],
+  });
+  for (const [key, origin] of origins)
+    if (origin.kind === 'file') config.set(key, hideFromConvict(origin.entry.value));
+  return config;
+}
+
+/** Returns the schema of the keys in `origins`. It is nested like the definitions. */
+function createSchema(
+  definitions: KeyDefinitions,
+  origins: ReadonlyMap<string, Origin>,
+  prefix = '',
+): object {
+  const schema: Record<string, object> = {};
+  for (const [name, definition] of Object.entries(definitions)) {
+    if (isKeyDefinition(definition)) {
+      const origin = origins.get(`${prefix}${name}`);
+      if (origin) schema[name] = toSchemaProperty(definition, origin);
+    } else {
+      const group = createSchema(definition, origins, `${prefix}${name}.`);
+      if (Object.keys(group).length > 0) schema[name] = group;
+    }
+  }
+  return schema;
+}
+
+function toSchemaProperty({ format, default: defaultValue }: KeyDefinition, origin: Origin) {
+  return {
     format: typeof format === 'string' ? format : validatorFor(formatOf(format)),
     default: defaultValue,
-    env: variable,
+    env: origin.kind === 'variable' ? origin.name : undefined,
     // `sensitive` keeps convict from appending the invalid value to its error. It is set for every key,
     // because an operator might put a secret into the wrong key.
     sensitive: true,
   };
-  // Without these options, convict would read the environment and the arguments of the process.
-  return convict<Fields>({ value }, { env, args: [] });
 }
 
-/** Returns the key's normalized value, or why it is invalid, such as "must be a string". */
-function validate(
-  config: convict.Config<Fields>,
-  written: Pick<Entry, 'value'> | undefined,
-): { readonly value?: unknown; readonly problem?: string } {
-  if (written) config.set('value', hideFromConvict(written.value));
+/**
+ * Returns the problem of each invalid key, such as "must be a string". convict reports them in one error,
+ * with a line `KEY: PROBLEM` for each.
+ */
+function findProblems(config: convict.Config<Fields>): ReadonlyMap<string, string> {
+  const problems = new Map<string, string>();
   try {
-    return { value: unhide(config.validate({ allowed: 'strict' }).getProperties().value) };
+    config.validate({ allowed: 'strict' });
   } catch (error) {
-    return { problem: String(fieldOf(error, 'message')).replace(/^value: /, '') };
+    for (const line of String(fieldOf(error, 'message')).split('\n')) {
+      const [key = '', ...problem] = line.split(': ');
+      if (!key || !config.has(key)) throw error;
+      problems.set(key, problem.join(': '));
+    }
   }
+  return problems;
 }
 
 /**

@@ -2,8 +2,11 @@
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import * as v from 'valibot';
 import { describe, expect, it } from 'vitest';
-import { configSchema } from '../../../scripts/config-reference.ts';
+import { configSchema, renderKeyTable } from '../../../scripts/config-reference.ts';
+import { defineKey } from '../../../src/configuration/keys/key-definition.ts';
+import { defineField, OPTIONAL_TEXT, optionalField } from '../../../src/configuration/keys/objects.ts';
 import { listKeyVariables } from '../../../src/configuration/keys/variables.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { ROOT } from '../../support/repository/root.ts';
@@ -58,6 +61,18 @@ describe('the reference', () => {
       expect(schemaKeys).toContain(key);
       expect(reference.get(key)).toContain(`\`${name}\``);
     }
+  });
+
+  it('cannot be generated if a key or a field has no description', () => {
+    const flat = v.strictObject({ mode: OPTIONAL_TEXT });
+    const nested = v.strictObject({ lock: defineField(optionalField(flat, 'an object'), 'The lock.') });
+    expect(() => renderKeyTable([], { path: defineKey('text', '') }, {})).toThrow('path: has no description');
+    expect(() => renderKeyTable([], { options: defineKey(flat, 'Options.') }, {})).toThrow(
+      'options.mode: has no description',
+    );
+    expect(() => renderKeyTable([], { options: defineKey(nested, 'Options.') }, {})).toThrow(
+      'options.lock.mode: has no description',
+    );
   });
 
   it.each([

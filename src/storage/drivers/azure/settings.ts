@@ -6,38 +6,76 @@ import {
   type KeyDefinitions,
   type Values,
 } from '../../../configuration/keys/key-definition.ts';
-import { OPTIONAL_FLAG, OPTIONAL_TEXT, optionalField } from '../../../configuration/keys/objects.ts';
+import {
+  defineField,
+  fieldWithRule,
+  OPTIONAL_FLAG,
+  OPTIONAL_TEXT,
+  optionalField,
+} from '../../../configuration/keys/objects.ts';
 
 // Unknown fields are rejected, even in the nested objects, because the SDK would silently drop a misspelled
 // field.
 const OptionsSchema = v.strictObject({
-  tier: optionalField(
-    v.pipe(v.string(), v.regex(/^(hot|cool|cold|archive|smart)$/i)),
-    'Hot, Cool, Cold, Archive or Smart',
+  tier: defineField(
+    optionalField(
+      v.pipe(v.string(), v.regex(/^(hot|cool|cold|archive|smart)$/i)),
+      'Hot, Cool, Cold, Archive or Smart',
+    ),
+    "Access tier of snapshots. Other blobs keep the account's default tier.",
   ),
-  encryptionScope: OPTIONAL_TEXT,
-  /** The client ID selects one of several managed identities. */
-  clientId: OPTIONAL_TEXT,
+  encryptionScope: defineField(
+    OPTIONAL_TEXT,
+    'Encryption scope whose key encrypts each blob. Has no effect with `customer_provided_key`.',
+  ),
+  clientId: defineField(
+    OPTIONAL_TEXT,
+    'Client ID that selects one of several managed identities. Has no effect with `account_key`.',
+  ),
   // The following options are passed to the SDK with the request that completes an upload.
-  blobHTTPHeaders: optionalField(
-    v.strictObject({ blobContentType: OPTIONAL_TEXT }),
-    'an object such as {"blobContentType": "application/gzip"}',
+  blobHTTPHeaders: defineField(
+    optionalField(
+      v.strictObject({ blobContentType: defineField(OPTIONAL_TEXT, '`Content-Type` of each blob.') }),
+      'an object such as {"blobContentType": "application/gzip"}',
+    ),
+    'HTTP headers that Azure stores with each blob.',
   ),
-  metadata: optionalField(v.record(v.string(), v.string()), 'an object of strings'),
-  tags: optionalField(
-    v.record(v.string(), v.union([v.string(), v.number(), v.boolean()])),
-    'an object of strings',
+  metadata: defineField(
+    optionalField(v.record(v.string(), v.string()), 'an object of strings'),
+    'Custom metadata of each blob.',
+  ),
+  tags: defineField(
+    optionalField(
+      v.record(v.string(), v.union([v.string(), v.number(), v.boolean()])),
+      'an object of strings',
+    ),
+    'Index tags of each blob, which lifecycle rules can filter by.',
   ),
   // The following options lock snapshots and manifests. `expiriesOn` is not our typo: the SDK spells it that
   // way.
-  immutabilityPolicy: optionalField(
-    v.strictObject({
-      expiriesOn: DateString,
-      policyMode: v.exactOptional(v.pipe(v.string(), v.regex(/^(un)?locked$/i))),
-    }),
-    '{"expiriesOn": "2030-01-01T00:00:00Z", "policyMode": "Locked" or "Unlocked"}',
+  immutabilityPolicy: defineField(
+    optionalField(
+      v.strictObject({
+        expiriesOn: defineField(
+          fieldWithRule(DateString, 'a time such as "2030-01-01T00:00:00Z"'),
+          "When the lock ends. Snapshots taken after that are not locked. The spelling is that of Azure's SDK.",
+        ),
+        policyMode: defineField(
+          optionalField(v.pipe(v.string(), v.regex(/^(un)?locked$/i)), 'Locked or Unlocked'),
+          'An `Unlocked` policy can be shortened or removed. A `Locked` one can only be extended. Default: ' +
+            '`Unlocked`.',
+        ),
+      }),
+      '{"expiriesOn": "2030-01-01T00:00:00Z", "policyMode": "Locked" or "Unlocked"}',
+    ),
+    'Lock snapshots and manifests until a fixed time. Requires a container with version-level ' +
+      'immutability.',
   ),
-  legalHold: OPTIONAL_FLAG,
+  legalHold: defineField(
+    OPTIONAL_FLAG,
+    'Lock snapshots and manifests until you clear the hold. Requires a container with version-level ' +
+      'immutability.',
+  ),
 });
 
 /**

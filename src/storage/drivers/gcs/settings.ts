@@ -2,6 +2,8 @@ import * as v from 'valibot';
 import { DateString } from '../../../base/schema.ts';
 import { defineKey, type KeyDefinitions, type Values } from '../../../configuration/keys/key-definition.ts';
 import {
+  defineField,
+  fieldWithRule,
   OPTIONAL_FLAG,
   OPTIONAL_LIST,
   OPTIONAL_OBJECT,
@@ -14,25 +16,68 @@ const TimeSchema = v.pipe(DateString, v.regex(/^\d{4}-\d\d-\d\dT/i));
 // Unknown fields are rejected, even in the nested objects, because Google would silently ignore a misspelled
 // field.
 const OptionsSchema = v.strictObject({
-  storageClass: OPTIONAL_TEXT,
-  kmsKeyName: OPTIONAL_TEXT,
-  userProject: OPTIONAL_TEXT,
+  storageClass: defineField(
+    OPTIONAL_TEXT,
+    "Storage class of snapshots, such as `NEARLINE`. Other objects keep the bucket's default class.",
+  ),
+  kmsKeyName: defineField(OPTIONAL_TEXT, 'Resource name of the Cloud KMS key that encrypts each object.'),
+  userProject: defineField(OPTIONAL_TEXT, 'Project that pays for the requests to a Requester Pays bucket.'),
   // The following options become the metadata of each object.
-  acl: OPTIONAL_LIST,
-  contentType: OPTIONAL_TEXT,
-  contexts: optionalField(
-    v.strictObject({ custom: v.record(v.string(), v.object({ value: v.string() })) }),
-    'an object such as {"custom": {"team": {"value": "platform"}}}',
+  acl: defineField(
+    OPTIONAL_LIST,
+    'ACL of each object, such as `[{"entity": "group-…", "role": "READER"}]`. Not for buckets with ' +
+      'uniform bucket-level access.',
   ),
-  customTime: optionalField(TimeSchema, 'a time such as "2030-01-01T00:00:00Z"'),
-  metadata: OPTIONAL_OBJECT,
+  contentType: defineField(
+    OPTIONAL_TEXT,
+    '`Content-Type` of each object. Default: `application/octet-stream`.',
+  ),
+  contexts: defineField(
+    optionalField(
+      v.strictObject({
+        custom: defineField(
+          fieldWithRule(
+            v.record(v.string(), v.object({ value: v.string() })),
+            'an object such as {"team": {"value": "platform"}}',
+          ),
+          'Your own contexts, by name.',
+        ),
+      }),
+      'an object such as {"custom": {"team": {"value": "platform"}}}',
+    ),
+    'Object contexts: labels by which you can filter a listing.',
+  ),
+  customTime: defineField(
+    optionalField(TimeSchema, 'a time such as "2030-01-01T00:00:00Z"'),
+    'Fixed `Custom-Time` of each object, which lifecycle rules can refer to.',
+  ),
+  metadata: defineField(OPTIONAL_OBJECT, 'Custom metadata of each object.'),
   // The following options lock snapshots and manifests.
-  eventBasedHold: OPTIONAL_FLAG,
-  retention: optionalField(
-    v.strictObject({ mode: v.pipe(v.string(), v.regex(/^(un)?locked$/i)), retainUntilTime: TimeSchema }),
-    '{"mode": "Locked" or "Unlocked", "retainUntilTime": "2030-01-01T00:00:00Z"}',
+  eventBasedHold: defineField(
+    OPTIONAL_FLAG,
+    "Lock snapshots and manifests until you release the hold. The bucket's retention period starts then.",
   ),
-  temporaryHold: OPTIONAL_FLAG,
+  retention: defineField(
+    optionalField(
+      v.strictObject({
+        mode: defineField(
+          fieldWithRule(v.pipe(v.string(), v.regex(/^(un)?locked$/i)), 'Locked or Unlocked'),
+          'Privileged users can shorten or remove an `Unlocked` lock. A `Locked` one can only be extended.',
+        ),
+        retainUntilTime: defineField(
+          fieldWithRule(TimeSchema, 'a time such as "2030-01-01T00:00:00Z"'),
+          'When the lock ends. Snapshots taken after that are not locked.',
+        ),
+      }),
+      '{"mode": "Locked" or "Unlocked", "retainUntilTime": "2030-01-01T00:00:00Z"}',
+    ),
+    'Lock snapshots and manifests until a fixed time. Requires a bucket with object retention.',
+  ),
+  temporaryHold: defineField(
+    OPTIONAL_FLAG,
+    "Lock snapshots and manifests until you release the hold. Does not affect the bucket's retention " +
+      'period.',
+  ),
 });
 
 export const GCS_KEYS = {

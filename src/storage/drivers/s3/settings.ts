@@ -6,6 +6,7 @@ import {
   type Values,
 } from '../../../configuration/keys/key-definition.ts';
 import {
+  defineField,
   LineSchema,
   OPTIONAL_COUNT,
   OPTIONAL_FLAG,
@@ -25,22 +26,51 @@ const OPTIONAL_TIME = optionalField(
 );
 
 const RoleSchema = v.strictObject({
-  profile: OPTIONAL_TEXT,
-  /** The URL of a security token service (STS) other than that of AWS. */
-  endpoint: OPTIONAL_TEXT,
+  profile: defineField(
+    OPTIONAL_TEXT,
+    'Profile in `~/.aws/config` or `~/.aws/credentials` to take the credentials from.',
+  ),
+  endpoint: defineField(OPTIONAL_TEXT, 'URL of a security token service (STS) other than that of AWS.'),
   // These are the parameters of AssumeRole.
-  RoleArn: OPTIONAL_TEXT,
-  RoleSessionName: OPTIONAL_TEXT,
-  ExternalId: OPTIONAL_TEXT,
-  SourceIdentity: OPTIONAL_TEXT,
-  SerialNumber: OPTIONAL_TEXT,
-  TokenCode: OPTIONAL_TEXT,
-  Policy: optionalField(v.string(), 'a string with JSON'),
-  DurationSeconds: OPTIONAL_COUNT,
-  PolicyArns: OPTIONAL_LIST,
-  ProvidedContexts: OPTIONAL_LIST,
-  Tags: OPTIONAL_LIST,
-  TransitiveTagKeys: OPTIONAL_LIST,
+  RoleArn: defineField(
+    OPTIONAL_TEXT,
+    'ARN of the IAM role to assume. The following keys only apply with this one.',
+  ),
+  RoleSessionName: defineField(
+    OPTIONAL_TEXT,
+    'Name of the role session, as shown in CloudTrail. Default: `vault-snapshotd`.',
+  ),
+  ExternalId: defineField(OPTIONAL_TEXT, "External ID that the role's trust policy requires."),
+  SourceIdentity: defineField(
+    OPTIONAL_TEXT,
+    'Who assumes the role, for CloudTrail and the condition `aws:SourceIdentity`.',
+  ),
+  SerialNumber: defineField(
+    OPTIONAL_TEXT,
+    'Serial number or ARN of an MFA device. Do not set it: the daemon cannot prompt for a code.',
+  ),
+  TokenCode: defineField(OPTIONAL_TEXT, 'One-time code of an MFA device. Do not set it: see `SerialNumber`.'),
+  Policy: defineField(
+    optionalField(v.string(), 'a string with JSON'),
+    "Inline session policy that further restricts the role's permissions.",
+  ),
+  DurationSeconds: defineField(
+    OPTIONAL_COUNT,
+    "Lifetime of the role's credentials, in seconds. Default on AWS: 3600.",
+  ),
+  PolicyArns: defineField(
+    OPTIONAL_LIST,
+    'Managed policies that further restrict the role\'s permissions, such as `[{"arn": "arn:…"}]`.',
+  ),
+  ProvidedContexts: defineField(
+    OPTIONAL_LIST,
+    'Trusted context assertions for STS, each with `ProviderArn` and `ContextAssertion`.',
+  ),
+  Tags: defineField(OPTIONAL_LIST, 'Session tags, such as `[{"Key": "team", "Value": "platform"}]`.'),
+  TransitiveTagKeys: defineField(
+    OPTIONAL_LIST,
+    'Keys of the session tags that carry over to the next role in a role chain.',
+  ),
 });
 
 const REPLACED_BY_CUSTOMER_KEY = refusedField(
@@ -54,34 +84,89 @@ const REPLACED_BY_CUSTOMER_KEY = refusedField(
  */
 const OptionsSchema = v.strictObject({
   // AWS has more algorithms, such as CRC32C, but the driver can only compute CRC32 and SHA256.
-  ChecksumAlgorithm: optionalField(v.picklist(['CRC32', 'SHA256', 'off']), 'CRC32, SHA256 or off'),
-  ObjectLockMode: optionalField(v.picklist(['GOVERNANCE', 'COMPLIANCE']), 'GOVERNANCE or COMPLIANCE'),
-  StorageClass: OPTIONAL_TEXT,
-  ServerSideEncryption: OPTIONAL_TEXT,
-  SSEKMSKeyId: OPTIONAL_TEXT,
-  SSEKMSEncryptionContext: OPTIONAL_TEXT,
+  ChecksumAlgorithm: defineField(
+    optionalField(v.picklist(['CRC32', 'SHA256', 'off']), 'CRC32, SHA256 or off'),
+    'Checksum with which the service verifies uploads. `off` means MD5. Default: `CRC32`, or MD5 if the ' +
+      'service rejects that.',
+  ),
+  ObjectLockMode: defineField(
+    optionalField(v.picklist(['GOVERNANCE', 'COMPLIANCE']), 'GOVERNANCE or COMPLIANCE'),
+    'Mode of the lock. Privileged users can bypass `GOVERNANCE`, but nobody can bypass `COMPLIANCE`. The ' +
+      'mode alone locks nothing: see `s3_object_lock`. Default: `GOVERNANCE`.',
+  ),
+  StorageClass: defineField(
+    OPTIONAL_TEXT,
+    'Storage class of snapshots, such as `STANDARD_IA`. Other objects keep the default class.',
+  ),
+  ServerSideEncryption: defineField(
+    OPTIONAL_TEXT,
+    'Type of server-side encryption, such as `AES256` (SSE-S3) or `aws:kms` (SSE-KMS).',
+  ),
+  SSEKMSKeyId: defineField(
+    OPTIONAL_TEXT,
+    'KMS key that encrypts each object. With it, `ServerSideEncryption` defaults to `aws:kms`.',
+  ),
+  SSEKMSEncryptionContext: defineField(OPTIONAL_TEXT, 'Encryption context for KMS, as base64-encoded JSON.'),
   // The keys for SSE-C are refused here, in favor of the setting `customer_provided_key`. `s3_options` must
   // not hold a secret, because `check --settings` prints it.
   SSECustomerAlgorithm: REPLACED_BY_CUSTOMER_KEY,
   SSECustomerKey: REPLACED_BY_CUSTOMER_KEY,
   SSECustomerKeyMD5: REPLACED_BY_CUSTOMER_KEY,
-  Tagging: OPTIONAL_TEXT,
-  ACL: OPTIONAL_TEXT,
-  ChecksumType: optionalField(v.picklist(['COMPOSITE', 'FULL_OBJECT']), 'COMPOSITE or FULL_OBJECT'),
-  ContentType: OPTIONAL_TEXT,
-  ExpectedBucketOwner: OPTIONAL_TEXT,
-  GrantFullControl: OPTIONAL_TEXT,
-  GrantRead: OPTIONAL_TEXT,
-  GrantReadACP: OPTIONAL_TEXT,
-  GrantWriteACP: OPTIONAL_TEXT,
-  ObjectLockEventHold: OPTIONAL_TEXT,
-  ObjectLockLegalHoldStatus: OPTIONAL_TEXT,
-  ObjectLockRetainUntilDate: OPTIONAL_TIME,
-  RequestPayer: optionalField(v.literal('requester'), '"requester"'),
-  BucketKeyEnabled: OPTIONAL_FLAG,
-  Metadata: optionalField(v.record(v.string(), LineSchema), 'an object of strings'),
-  ObjectLockEventHoldDurationDays: OPTIONAL_COUNT,
-  ObjectLockEventHoldDurationYears: OPTIONAL_COUNT,
+  Tagging: defineField(
+    OPTIONAL_TEXT,
+    'Tags of each object, as a URL query such as `team=platform&env=prod`.',
+  ),
+  ACL: defineField(OPTIONAL_TEXT, 'Canned ACL of each object, such as `bucket-owner-full-control`.'),
+  ChecksumType: defineField(
+    optionalField(v.picklist(['COMPOSITE', 'FULL_OBJECT']), 'COMPOSITE or FULL_OBJECT'),
+    "Whether the checksum of a multipart upload is a checksum of its parts' checksums, or of the whole " +
+      'object.',
+  ),
+  ContentType: defineField(OPTIONAL_TEXT, '`Content-Type` of each object.'),
+  ExpectedBucketOwner: defineField(
+    OPTIONAL_TEXT,
+    'ID of the AWS account that must own the bucket. Otherwise, S3 denies every request.',
+  ),
+  GrantFullControl: defineField(
+    OPTIONAL_TEXT,
+    'Grantees who can read each object, and read and change its ACL, such as `id="…"`.',
+  ),
+  GrantRead: defineField(OPTIONAL_TEXT, 'Grantees who can read each object and its metadata.'),
+  GrantReadACP: defineField(OPTIONAL_TEXT, 'Grantees who can read the ACL of each object.'),
+  GrantWriteACP: defineField(OPTIONAL_TEXT, 'Grantees who can change the ACL of each object.'),
+  ObjectLockEventHold: defineField(
+    OPTIONAL_TEXT,
+    '`ON` puts an event hold on snapshots and manifests, which locks them until you release it and its ' +
+      'duration has passed.',
+  ),
+  ObjectLockLegalHoldStatus: defineField(
+    OPTIONAL_TEXT,
+    '`ON` puts a legal hold on snapshots and manifests, which locks them until you remove it.',
+  ),
+  ObjectLockRetainUntilDate: defineField(
+    OPTIONAL_TIME,
+    'Lock snapshots and manifests until this fixed time. `s3_object_lock` overrides it.',
+  ),
+  RequestPayer: defineField(
+    optionalField(v.literal('requester'), '"requester"'),
+    'Accept the charges for a Requester Pays bucket.',
+  ),
+  BucketKeyEnabled: defineField(
+    OPTIONAL_FLAG,
+    'Use an S3 Bucket Key with SSE-KMS, which saves requests to KMS.',
+  ),
+  Metadata: defineField(
+    optionalField(v.record(v.string(), LineSchema), 'an object of strings'),
+    'Custom metadata of each object (`x-amz-meta-*`).',
+  ),
+  ObjectLockEventHoldDurationDays: defineField(
+    OPTIONAL_COUNT,
+    'Days for which an object stays locked after its event hold is released.',
+  ),
+  ObjectLockEventHoldDurationYears: defineField(
+    OPTIONAL_COUNT,
+    'Years for which an object stays locked after its event hold is released. Set either days or years.',
+  ),
 });
 
 export const S3_KEYS = {
@@ -97,8 +182,10 @@ export const S3_KEYS = {
     'secret',
     'Static credentials. Default: the credentials of the host, pod or profile.',
   ),
-  secret_access_key: defineKey('secret', 'See `access_key_id`.', { env: 'SECRET_ACCESS_KEY' }),
-  session_token: defineKey('secret', 'Only for temporary credentials.'),
+  secret_access_key: defineKey('secret', 'Secret key that belongs to `access_key_id`.', {
+    env: 'SECRET_ACCESS_KEY',
+  }),
+  session_token: defineKey('secret', 'Session token, if `access_key_id` is temporary.'),
   s3_role: defineKey(
     RoleSchema,
     'Role to assume: `{"RoleArn": "arn:…", "ExternalId": "…"}`, or `{"profile": "backup"}` from `~/.aws/config`.',

@@ -1,5 +1,4 @@
 import type { Agent } from 'node:http';
-import { fieldOf } from '../../../base/fields.ts';
 import { exchange, type HttpRequest, openRequest, readText } from '../../../base/http/client.ts';
 import { parse } from '../../../base/schema.ts';
 import { throwIfAborted } from '../../../errors.ts';
@@ -57,38 +56,14 @@ export class GcsBucket {
     return new GcsBucket({ Storage, google, endpoint, agent, getAuthHeaders }, settings, deps);
   }
 
-  /**
-   * Returns the SDK's client for the bucket, for one operation. The SDK sends every request through its auth
-   * client, so that is where this adds our headers, our HTTP agent and the signal.
-   */
+  /** Returns the SDK's client for the bucket, for one operation. */
   sdkClient(signal: AbortSignal, { retries = false } = {}) {
-    const { Storage, google, endpoint, agent, getAuthHeaders } = this.#connection;
-    const authClient = new google.PassThroughClient();
-    const request = authClient.request.bind(authClient);
-    authClient.request = async ({ adapter: _adapter, signal: _signal, ...options }) => {
-      const headers = new Headers(options.headers);
-      for (const [name, value] of await getAuthHeaders()) headers.set(name, value);
-      // Remove the header with which the SDK asks for compressed downloads, because the SDK does not
-      // decompress them.
-      headers.delete('accept-encoding');
-
-      throwIfAborted(signal);
-      return await request({
-        responseType: 'json',
-        ...options,
-        url: this.#atEndpoint(String(options.url)),
-        headers,
-        redirect: 'manual',
-        agent,
-        signal,
-      });
-    };
-
+    const { Storage, endpoint } = this.#connection;
     const storage = new Storage({
       projectId: 'none',
       apiEndpoint: endpoint,
       useAuthWithCustomEndpoint: true,
-      authClient,
+      authClient: this.#createAuthClient(signal),
       // The SDK only retries the start of an upload. With retries, other requests would take a minute to
       // report a refused connection.
       retryOptions: { autoRetry: retries, maxRetries: 3 },
@@ -98,8 +73,7 @@ export class GcsBucket {
 
   async send({ key, params, ...request }: GcsRequest, signal: AbortSignal): Promise<unknown> {
     const url = `${this.#connection.endpoint}/storage/v1/${this.#pathOf(key)}`;
-    const { authClient } = this.sdkClient(signal).storage.storageTransport;
-    const response = await authClient.request({
+    const response = await this.#createAuthClient(signal).request({
       ...request,
       url,
       params: { ...params, ...this.payerParams },
@@ -118,23 +92,6 @@ export class GcsBucket {
     const response = await exchange(outgoing, body, signal);
     const { text } = await readText(response, MAX_RESPONSE_BYTES);
     return { status: response.status, headers: response.headers, text };
-  }
-
-  /**
-   * Copies an object within the bucket, and gives the copy this metadata. Google can need several requests
-   * for a large object, and the copy only becomes visible with the last request.
-   */
-  async copy(from: string, to: string, metadata: object, signal: AbortSignal): Promise<void> {
-    const { kmsKeyName } = this.#settings.options ?? {};
-    const url = `${this.#connection.endpoint}/storage/v1/${this.#pathOf(from)}/rewriteTo/${this.#pathOf(to)}`;
-    const { authClient } = this.sdkClient(signal).storage.storageTransport;
-    const query = { ...this.payerParams, ...(kmsKeyName && { destinationKmsKeyName: kmsKeyName }) };
-    let rewriteToken: unknown;
-    do {
-      const params = rewriteToken ? { ...query, rewriteToken } : query;
-      const response = await authClient.request({ method: 'POST', url, params, data: metadata });
-      rewriteToken = fieldOf(response.data, 'rewriteToken');
-    } while (rewriteToken);
   }
 
   async *listObjects(prefix: string, signal: AbortSignal, { versions = false } = {}) {
@@ -176,6 +133,37 @@ export class GcsBucket {
 
   close(): void {
     this.#connection.agent.destroy();
+  }
+
+  /**
+   * The SDK sends every request through its auth client, so that is where this adds our headers, our HTTP
+   * agent and the signal.
+   */
+  #createAuthClient(signal: AbortSignal) {
+    const { google, agent, getAuthHeaders } = this.#connection;
+    const authClient = new google.PassThroughClient();
+    const request = authClient.request.bind(authClient);
+    authClient.request = async ({ adapter: _adapter, signal: _signal, ...options }) => {
+      const headers = new Headers(options.headers);
+      for (const [name, value] of await getAuthHeaders()) headers.set(name, value);
+      // Remove the header with which the SDK asks for compressed downloads, because the SDK does not
+      // decompress them.
+      headers.delete('accept-encoding');
+      // In SDK version 9.0.0, `file.delete()` puts two of its own options into the query.
+      for (const name of ['responseType', 'validateStatus']) delete options.params?.[name];
+
+      throwIfAborted(signal);
+      return await request({
+        responseType: 'json',
+        ...options,
+        url: this.#atEndpoint(String(options.url)),
+        headers,
+        redirect: 'manual',
+        agent,
+        signal,
+      });
+    };
+    return authClient;
   }
 
   /** The URL of an upload session can name another host, but we only send data to the configured endpoint. */

@@ -78,7 +78,13 @@ async function openGcs(settings: GcsSettings, deps: DriverDeps): Promise<Driver>
         // the snapshot fails its verification.
         for await (const _ of source);
         // Without metadata of its own, the copy would get the storage class of the original.
-        await bucket.copy(copyOf, key, commonMetadataOf(options), signal);
+        const copyOptions = {
+          ...commonMetadataOf(options),
+          ...bucket.payerParams,
+          ...(options.kmsKeyName && { destinationKmsKeyName: options.kmsKeyName }),
+        };
+        const client = bucket.sdkClient(signal);
+        await client.file(copyOf).copy(client.file(key), copyOptions);
         return undefined;
       }
       const now = () => deps.processes.now();
@@ -110,8 +116,7 @@ async function openGcs(settings: GcsSettings, deps: DriverDeps): Promise<Driver>
 
     stat,
 
-    /** This avoids `file.delete()`, because SDK version 9.0.0 sends its own options as query parameters. */
-    delete: (key, signal) => bucket.send({ method: 'DELETE', key, params: {} }, signal),
+    delete: (key, signal) => bucket.sdkClient(signal).file(key).delete(bucket.payerParams),
 
     close: () => bucket.close(),
   };

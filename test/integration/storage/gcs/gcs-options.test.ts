@@ -40,7 +40,7 @@ it('only locks snapshots and manifests, so that the catalog and the alias can st
   await put(storage, '{}', { key: objectKey('snapshots/manifests/a.json'), role: 'manifest' });
   await put(storage, '{}', { key: objectKey('snapshots/manifests/catalog-1.json'), role: 'other' });
   expect(bodiesOf('open')).toEqual([locks, locks, {}]);
-  expect(bodiesOf('copy').at(-1)).toEqual({ contentType: 'application/octet-stream' });
+  expect(bodiesOf('copy')[0]).toEqual({ contentType: 'application/octet-stream' });
 });
 
 it('gives the metadata and the key to uploads and to copies', async () => {
@@ -56,7 +56,7 @@ it('gives the metadata and the key to uploads and to copies', async () => {
   expect(bodiesOf('open')).toEqual([metadata]);
   expect(requestsOf('open')[0]?.headers['x-upload-content-type']).toBe(contentType);
   expect(requestsOf('open')[0]?.query.get('kmsKeyName')).toBe('projects/p/k');
-  expect(bodiesOf('copy').at(-1)).toEqual({ ...metadata, contentType });
+  expect(bodiesOf('copy')[0]).toEqual({ ...metadata, contentType });
   const keys = requestsOf('copy').map(({ query }) => query.get('destinationKmsKeyName'));
   expect(keys).toEqual(['projects/p/k', 'projects/p/k']);
 });
@@ -71,6 +71,13 @@ it('names the paying project in every request', async () => {
     new Set(['open', 'chunk', 'end', 'stat', 'copy', 'read', 'list', 'delete']),
   );
   for (const { step, query } of google.requests) expect(query.get('userProject'), step).toBe('payer');
+});
+
+it('deletes an object without any query parameters', async () => {
+  const storage = open({});
+  await put(storage, 'snapshot');
+  await storage.delete(KEY, NEVER_ABORTED);
+  expect(requestsOf('delete').map(({ query }) => String(query))).toEqual(['']);
 });
 
 it('accepts an endpoint that ends with a slash', async () => {

@@ -2,14 +2,12 @@
 // The recovery repeats most of these checks later, when it knows what the snapshot contains.
 
 import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
-import type { OnRecord } from '../../snapshot/archive/archive-contents.ts';
 import { requireKnownContents } from '../../snapshot/archive/unknown-contents.ts';
 import * as kv from '../../vault/kv.ts';
 import { writeAuditLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
 import { externalServerUrl, withEmptyServer } from '../sandbox/sandbox.ts';
-import { withSnapshot } from '../select/choose.ts';
-import { readRecords, type Snapshot } from '../select/read-snapshot.ts';
+import type { Snapshot } from '../select/read-snapshot.ts';
 import type { Timeline } from '../select/timeline.ts';
 import { getKeys } from '../unlock.ts';
 import type { RecoveryRequest } from './difference.ts';
@@ -66,8 +64,7 @@ export async function checkEngine(
   timeline: Timeline,
 ): Promise<void> {
   const isAuthMethod = path.startsWith('auth/');
-  const stored = isAuthMethod ? undefined : await findInManifests(recovery, live, path, timeline);
-  if (stored?.isKv) return;
+  if (!isAuthMethod && (await isRecordedAsKv(recovery, live, path, timeline))) return;
   try {
     await requireRawAccess(live, path);
     // Test that an isolated server starts on this host. Skip the test if the configuration key "drill.server"
@@ -76,65 +73,31 @@ export async function checkEngine(
   } catch (thrown) {
     const error = toExpectedError(thrown, recovery.signal);
     if (isAuthMethod || (await hasSteppedDown(live.server))) throw error;
-    if (stored) {
-      if (await isTransit(recovery, stored)) return;
-      throw error;
-    }
-    // No manifest shows the type of the engine.
     recovery.print(`unless ${path} is a KV or transit engine, the recovery will fail: ${error.message}`);
     if (recovery.confirm && !(await recovery.confirm(`Is ${path} a KV or transit engine?`))) throw error;
   }
 }
 
-interface StoredEngine {
-  readonly snapshotName: string;
-  readonly uuid: string;
-  readonly isKv: boolean;
-}
-
 /**
- * Looks up a disabled engine in the manifests of the snapshots, which needs no unseal keys. Returns undefined
- * if no manifest shows the engine's type. A manifest only has the paths of the engines if the daemon was
- * allowed to read `sys/mounts`.
+ * Whether the manifests of the snapshots record a disabled engine as KV, which needs no unseal keys. A manifest
+ * only has the paths of the engines if the daemon was allowed to read `sys/mounts`.
  */
-async function findInManifests(
+async function isRecordedAsKv(
   recovery: Recovery,
   live: LiveCluster,
   path: string,
   timeline: Timeline,
-): Promise<StoredEngine | undefined> {
+): Promise<boolean> {
   const { signal } = recovery;
   const enabledUuids = new Set(Object.values(await readEnabledMounts(live, path)).map(({ uuid }) => uuid));
-  for (const { name, readManifests } of timeline.entries.flatMap(({ candidates }) => candidates)) {
+  for (const { readManifests } of timeline.entries.flatMap(({ candidates }) => candidates)) {
     const manifest = (await ignoreFailure(readManifests(signal), signal))?.manifest;
     for (const [uuid, mount] of Object.entries(manifest?.mounts ?? {})) {
       if (mount !== withNamespace(live, path) || enabledUuids.has(uuid)) continue;
-      // The type is unknown if the manifest lacks `engines`, or if the engine has no records.
-      if (!manifest?.engines || !manifest.records[uuid]) return undefined;
-      return { snapshotName: name, uuid, isKv: manifest.engines[uuid]?.type.startsWith('kv-') ?? false };
+      return manifest?.engines?.[uuid]?.type.startsWith('kv-') ?? false;
     }
   }
-  return undefined;
-}
-
-const TRANSIT_RECORD = /^(?:archive\/|policy\/|import\/|config\/(?:keys|cache)$)/;
-
-/**
- * Whether the engine seems to be a transit engine, because all its storage entries have names that transit
- * uses. These names are not encrypted, so this needs no unseal keys.
- */
-async function isTransit(recovery: Recovery, { snapshotName, uuid }: StoredEngine): Promise<boolean> {
-  let hasOtherRecords = false;
-  const onRecord: OnRecord = (key) => {
-    const [, name] = key.split(`logical/${uuid}/`);
-    if (name !== undefined && !TRANSIT_RECORD.test(name)) hasOtherRecords = true;
-  };
-  await withSnapshot(
-    recovery,
-    { snapshot: snapshotName, purpose: 'inspect', isSpoolOptional: true },
-    (snapshot) => readRecords(recovery, snapshot, { onRecord, finish: () => false }),
-  );
-  return !hasOtherRecords;
+  return false;
 }
 
 /** Gets the keys for decrypting snapshots without a server. First tries out what that needs besides keys. */

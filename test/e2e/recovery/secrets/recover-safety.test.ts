@@ -479,19 +479,32 @@ describe('on a terminal', () => {
     await expectFailureBeforeKeys(terminal, 'kv/typed: your token has no permission to write it');
   });
 
-  it('reports that an engine needs sys/raw before it asks for a key, but not for transit', async () => {
+  it('reports that an engine needs sys/raw before it asks for a key, unless it is KV or transit', async () => {
     const fixture = await createRecoveryFixture(node, { recovery: {} });
     await node.write('sys/mounts/ssh', { type: 'ssh' });
     await node.write('ssh/roles/dev', { key_type: 'otp', default_user: 'ada' });
     await node.write('sys/mounts/keys', { type: 'transit' });
     await node.write('keys/keys/orders');
+    await node.write('sys/mounts/notes', { type: 'kv' });
+    await node.write('notes/first', { value: 'kept' });
     await fixture.take();
-    for (const mount of ['ssh', 'keys']) await request('DELETE', `sys/mounts/${mount}`);
+    for (const mount of ['ssh', 'keys', 'notes']) await request('DELETE', `sys/mounts/${mount}`);
     await fixture.take();
-    await expectFailureBeforeKeys(startInTerminal(fixture, ['recover', 'ssh/']), 'ssh/: needs sys/raw');
+
+    const ssh = startInTerminal(fixture, ['recover', 'ssh/']);
+    await ssh.until('Is ssh/ a KV or transit engine? [y/N] ');
+    ssh.type('n\r');
+    await expectFailureBeforeKeys(ssh, 'raw_storage_endpoint = true');
+    expect(ssh.screen).toContain('ssh/: needs sys/raw');
+
     const transit = startInTerminal(fixture, ['recover', 'keys/']);
+    await transit.until('Is keys/ a KV or transit engine? [y/N] ');
+    transit.type('y\r');
     await transit.until('key 1 of 3: ');
-    expect(transit.screen).not.toContain('sys/raw');
+
+    const notes = startInTerminal(fixture, ['recover', 'notes/']);
+    await notes.until('key 1 of 3: ');
+    expect(notes.screen).not.toContain('sys/raw');
   });
 
   it('reports a missing server binary before it asks for a key', async () => {

@@ -7,6 +7,7 @@
 
 import { formatTime } from '../../../base/units.ts';
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
+import { listNames } from '../../../monitoring/problems/problem.ts';
 import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
 import * as kv from '../../../vault/kv.ts';
 import type { TimelineGap } from '../../select/decide.ts';
@@ -167,11 +168,8 @@ function isMissing({ state }: Difference): boolean {
   return state === 'missing';
 }
 
-const MAX_LISTED_PATHS = 5;
-
 function describeEarlierLoss(paths: readonly string[]): TimelineGap {
-  const more = paths.length > MAX_LISTED_PATHS ? ` and ${paths.length - MAX_LISTED_PATHS} more` : '';
-  const fact = `someone has deleted ${paths.slice(0, MAX_LISTED_PATHS).join(', ')}${more} since, perhaps on purpose`;
+  const fact = `someone has deleted ${listNames(paths)} since, perhaps on purpose`;
   const advice = 'to recover only some of them, name their paths';
   return { kind: 'newer state', error: new SnapshotError('refused', fact, { advice }) };
 }

@@ -136,10 +136,21 @@ function parseTestLink(link: string): { readonly title: string; readonly file: s
   return { title, file };
 }
 
-/** A title is the first argument of a call. The same text elsewhere, such as in a table, does not count. */
+/** Matches what `it.each` replaces in a title, such as `%s` or `$name`. */
+const PLACEHOLDER = /%[sdij]|\$[a-z]\w*/;
+
+/**
+ * A title is the first argument of a call. The same text elsewhere, such as in a table, does not count. The page
+ * fills in the placeholders of a title with its own words.
+ */
 function hasTitle(source: string, title: string): boolean {
-  const joined = source.replaceAll(/\(\n\s*/g, '(');
-  return ["'", '"', '`'].some((quote) => joined.includes(`(${quote}${title}${quote},`));
+  return [...source.matchAll(/\(\s*(['"`])((?:(?!\1).)+)\1,/g)].some(([, , template = '']) => {
+    // A template without a word of its own would match any title.
+    const parts = template.split(PLACEHOLDER);
+    if (!parts.some((part) => /\w/.test(part))) return false;
+    const escaped = parts.map((part) => part.replaceAll(/\W/g, '\\$&'));
+    return new RegExp(`^${escaped.join('.+')}$`).test(title);
+  });
 }
 
 const CAPABILITIES = readCapabilities();
@@ -154,6 +165,7 @@ describe('docs/features.md', () => {
     expect(page).toMatch(/^\[.+\]\([\w./-]+\.md(#[\w-]+)?\)$/);
     for (const { title, file } of tests.map(parseTestLink)) {
       const source = readFileSync(join(ROOT, file), 'utf8');
+      expect(title).not.toMatch(PLACEHOLDER);
       expect(hasTitle(source, title), `${file} has no test or suite named "${title}"`).toBe(true);
       expect(source, `${file} skips a test`).not.toMatch(/\.(skip|todo)\b/);
     }

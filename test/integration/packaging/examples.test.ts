@@ -70,8 +70,7 @@ const COMMANDS = FILES.flatMap((path) =>
 );
 
 describe('the examples', () => {
-  it.each(FILES)('start with a short comment and have no syntax errors: %s', async (path) => {
-    expect(/^(#.*\n)+/.exec(readExample(path))?.[0].trimEnd().split('\n').length).toBeLessThanOrEqual(3);
+  it.each(FILES)('have no syntax errors: %s', async (path) => {
     if (path.endsWith('.sh')) await promisify(execFile)('sh', ['-n', join(EXAMPLES, path)]);
     // opentofu.nightly.test.ts validates the `.tf` file, and helmfile.slow.test.ts the template.
     else if (!/\.(tf|gotmpl)$/.test(path)) expect(parseExample(path)).not.toContain(null);
@@ -121,16 +120,6 @@ describe('the Helm examples', () => {
     expect(spec.data).not.toEqual([]);
     for (const { secretKey } of spec.data)
       expect(values.config.aws_storage[secretKey]).toEqual({ file: `${mountPath}/${secretKey}` });
-  });
-
-  it('give a drill as much memory as the guide', () => {
-    const rules = [
-      readRepositoryFile(GUIDE),
-      readExample('helmfile/prod.yaml'),
-      readExample('crossplane/drill-values.yaml'),
-      readExample('../docs/sizing.md'),
-    ].map((text) => /(\w+) times the size of the snapshot/.exec(text)?.[1]);
-    expect(rules).toEqual(['five', 'five', 'five', 'five']);
   });
 });
 

@@ -9,8 +9,6 @@ export interface Provider {
   readonly status: string;
   /** The files that the provider's row links to as evidence, relative to the repository. */
   readonly evidence: readonly string[];
-  /** The text below the provider's heading. */
-  readonly section: string;
   /** The first JSON example of the section. */
   readonly configuration: string;
 }
@@ -23,6 +21,6 @@ export function readProviders(): readonly Provider[] {
     const section = sections.find((text) => text.startsWith(`${name}\n`)) ?? '';
     const evidence = [...links.matchAll(/\]\(\.\.\/(.+?)\)/g)].map(([, path = '']) => path);
     const [, configuration = ''] = /^```json\n(.*?)^```/ms.exec(section) ?? [];
-    return { name, status, evidence, section, configuration };
+    return { name, status, evidence, configuration };
   });
 }

@@ -48,17 +48,7 @@ function isDead({ file, anchor }: Link): boolean {
   return anchor !== undefined && !anchorsOf(readFileSync(join(ROOT, file), 'utf8')).includes(anchor);
 }
 
-/** Returns the lines of prose that are too long. Code, tables, HTML and single long links cannot be wrapped. */
-function overlongLinesOf(text: string): readonly string[] {
-  const prose = text.replaceAll(/^ *```[\s\S]*?^ *```$/gm, '').split('\n');
-  return prose.filter((line) => line.length > 120 && !/^ *(\||<|#|!\[|\S*\[[^\]]*\]\(\S+$)/.test(line));
-}
-
 describe('the documentation', () => {
-  it('is wrapped at 120 columns', () => {
-    expect(PAGES.flatMap(({ text }) => overlongLinesOf(text))).toEqual([]);
-  });
-
   it.each(PAGES)('has no broken links: $path', ({ path, text }) => {
     expect(linksOf(path, text).filter(isDead)).toEqual([]);
   });

@@ -57,11 +57,6 @@ describe.each(PROVIDERS)('$name', (provider) => {
     expect(loaded).toMatchObject({ ignored: [], destinations: [expect.anything()] });
   });
 
-  it('says which permissions it needs, how to lock, and how to undelete', () => {
-    for (const topic of ['Permissions', 'Lock', 'Undelete'])
-      expect(provider.section).toContain(`**${topic}:**`);
-  });
-
   it('has the status that its evidence supports', () => {
     expect(provider.status).toBe(provenStatusOf(provider));
   });

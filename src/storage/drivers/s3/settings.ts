@@ -45,11 +45,6 @@ const RoleSchema = v.strictObject({
     OPTIONAL_TEXT,
     'Who assumes the role, for CloudTrail and the condition `aws:SourceIdentity`.',
   ),
-  SerialNumber: defineField(
-    OPTIONAL_TEXT,
-    'Serial number or ARN of an MFA device. Do not set it: the daemon cannot prompt for a code.',
-  ),
-  TokenCode: defineField(OPTIONAL_TEXT, 'One-time code of an MFA device. Do not set it: see `SerialNumber`.'),
   Policy: defineField(
     optionalField(v.string(), 'a string with JSON'),
     "Inline session policy that further restricts the role's permissions.",

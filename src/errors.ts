@@ -395,7 +395,7 @@ export interface Fault {
   readonly code: ErrorCode;
   readonly message: string;
   readonly advice: string;
-  /** Missing if `message` and `advice` say it all, and in what version 2.0 has saved. Use `partsOf`. */
+  /** Missing if `message` and `advice` say it all. Use `partsOf`. */
   readonly parts?: ErrorParts | undefined;
   /** The stack trace of a bug. Only errors with the code `internal` have one. */
   readonly trace?: StackTrace | undefined;
@@ -406,11 +406,8 @@ export function toFault({ code, message, advice, parts, trace }: Fault): Fault {
   return { code, message, advice, ...(hasParts && { parts }), ...(trace && { trace }) };
 }
 
-export function partsOf({ code, message, advice, parts }: Fault): ErrorParts {
-  if (parts) return parts;
-  // Of a finished sentence, only the default advice of the code can be recognized.
-  const usual = meaningOf(code).advice;
-  return { fact: message, advice: advice === formatAdvice(usual) ? usual : advice };
+export function partsOf({ message, advice, parts }: Fault): ErrorParts {
+  return parts ?? { fact: message, advice };
 }
 
 /**

@@ -11,7 +11,6 @@ import { hasCode, SnapshotError } from '../errors.ts';
 import {
   damageKey,
   isDrillRecord,
-  isLegacyPinFile,
   manifestFolder,
   revisionOf,
   snapshotNameOf,
@@ -51,8 +50,6 @@ export interface Listing {
   readonly drills: readonly string[];
   /** The stored catalogs, latest first. */
   readonly catalogs: readonly CatalogFile[];
-  /** The names of the files with which version 1 of this program pinned snapshots. */
-  readonly legacyPinFiles: readonly string[];
   /** The error for each snapshot whose manifest these credentials cannot read, by the snapshot's name. */
   readonly denied: ReadonlyMap<string, SnapshotError>;
 }
@@ -122,13 +119,12 @@ export async function listSnapshots(
     leftovers: findLeftovers(files),
     drills: files.drills,
     catalogs: files.catalogs,
-    legacyPinFiles: files.legacyPinFiles,
     denied,
   };
 }
 
 /** The files at a destination by their kind, before any of them is read. */
-interface ListedFiles extends Pick<Listing, 'drills' | 'catalogs' | 'legacyPinFiles'> {
+interface ListedFiles extends Pick<Listing, 'drills' | 'catalogs'> {
   readonly snapshots: ReadonlyMap<string, ListedObject>;
   /** The manifest and the markers of each snapshot, by the snapshot's name. */
   readonly metadata: ReadonlyMap<string, readonly ListedObject[]>;
@@ -158,12 +154,10 @@ async function listFiles(
   const metadata = new LatestByName<readonly ListedObject[]>();
   const drills = new LatestByName<undefined>();
   const catalogs = new LatestByName<CatalogFile>();
-  const legacyPinFiles = new LatestByName<undefined>();
   for await (const file of storage.list(manifestFolder(prefix), signal)) {
     const name = baseName(file.key);
     const revision = revisionOf(name);
     if (revision !== undefined) catalogs.add(name, toCatalogFile(revision, file));
-    if (isLegacyPinFile(name)) legacyPinFiles.add(name, undefined);
     if (isDrillRecord(name)) drills.add(name, undefined);
     const snapshotName = snapshotNameOf(name);
     if (snapshotName && isWanted(snapshotName))
@@ -176,7 +170,7 @@ async function listFiles(
     if (isWanted(name)) snapshots.add(name, object);
   }
 
-  for (const map of [metadata, snapshots, drills, catalogs, legacyPinFiles]) map.trim();
+  for (const map of [metadata, snapshots, drills, catalogs]) map.trim();
   const cutoffNames = [metadata.cutoffName, snapshots.cutoffName].filter((name) => name !== undefined);
   return {
     snapshots,
@@ -184,7 +178,6 @@ async function listFiles(
     cutoffName: cutoffNames.sort().at(-1),
     drills: [...drills.keys()].sort(),
     catalogs: [...catalogs.values()].sort((a, b) => b.revision - a.revision),
-    legacyPinFiles: [...legacyPinFiles.keys()],
   };
 }
 

@@ -28,7 +28,7 @@ export const CatalogMemorySchema = v.object({
    * include those of the catalog before it. `latest` is the latest snapshot that was checked.
    */
   unstored: v.optional(
-    v.object({ ...v.pick(CatalogSchema, ['losses', 'breaks', 'protections']).entries, latest: v.string() }),
+    v.object({ ...v.pick(CatalogSchema, ['losses', 'breaks', 'pins']).entries, latest: v.string() }),
   ),
 });
 export type CatalogMemory = Parsed<typeof CatalogMemorySchema>;
@@ -47,9 +47,9 @@ export function findingsOf({
 }
 
 /** Returns what to remember of a catalog that could not be stored. */
-export function toUnstored({ losses, breaks, protections, files }: Catalog): CatalogMemory['unstored'] {
+export function toUnstored({ losses, breaks, pins, files }: Catalog): CatalogMemory['unstored'] {
   const latest = files.find((name) => takenAt(name));
-  return latest && losses.length + breaks.length > 0 ? { losses, breaks, protections, latest } : undefined;
+  return latest && losses.length + breaks.length > 0 ? { losses, breaks, pins, latest } : undefined;
 }
 
 /**
@@ -64,7 +64,7 @@ export function withUnstored(catalog: Catalog, memory: CatalogMemory, now: Date)
     ...catalog,
     ...findingsOf(memory),
     files: toFileList([...catalog.files, ...checked]),
-    protections: mergeTimedPins([...catalog.protections, ...unstored.protections], now),
+    pins: mergeTimedPins([...catalog.pins, ...unstored.pins], now),
   };
 }
 
@@ -132,10 +132,10 @@ export function rememberPins(memory: CatalogMemory, otherCatalog: Catalog, now: 
     return memory;
   const acceptedMs = catalog.deletion_accepted_at ? Date.parse(catalog.deletion_accepted_at) : 0;
   const unaccepted = otherCatalog.losses.filter(({ name }) => timeOfFile(name) > acceptedMs);
-  const protections = mergeTimedPins([...catalog.protections, ...otherCatalog.protections], now);
+  const pins = mergeTimedPins([...catalog.pins, ...otherCatalog.pins], now);
   return {
     ...memory,
-    catalog: { ...catalog, protections, losses: mergeMassDeletions(catalog.losses, unaccepted) },
+    catalog: { ...catalog, pins, losses: mergeMassDeletions(catalog.losses, unaccepted) },
   };
 }
 

@@ -20,7 +20,7 @@ type OnceResponse =
   | { readonly kind: 'other configuration' }
   | {
       readonly kind: 'run';
-      readonly run: { readonly answer: RunResult | Fault };
+      readonly answer: RunResult | Fault;
       readonly node: Pick<ClusterState, 'role' | 'reason' | 'vault'>;
       readonly destinations: readonly Pick<DestinationState, 'name' | 'kind' | 'location'>[];
       readonly problems: readonly Problem[];
@@ -71,7 +71,7 @@ async function handleOnce(daemon: DaemonView, query: URLSearchParams): Promise<O
   const { role, reason, vault, key, destinations } = runner.loop.state;
   return {
     kind: 'run',
-    run: { answer },
+    answer,
     node: { role, reason, vault },
     destinations: destinations.map(({ name, kind, location }) => ({ name, kind, location })),
     problems: await findProblemsAfterRun(daemon, key),

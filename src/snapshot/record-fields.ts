@@ -59,7 +59,7 @@ export function truncatedList<Item extends v.GenericSchema>(item: Item, maxItems
   );
 }
 
-/** A field that can be null. A missing field, as in files from earlier versions, is also read as null. */
+/** A field that can be null. A missing field is also read as null. */
 export function orNull<Schema extends v.GenericSchema>(schema: Schema) {
   return v.optional(v.nullable(schema), null);
 }

@@ -18,8 +18,7 @@ const ManifestSummarySchema = v.object({
   ...v.omit(ManifestSchema, ['raft_servers', 'recipients', 'canary', 'records', 'engines', 'mounts', 'notes'])
     .entries,
   raft_nodes: v.array(v.string()),
-  /** The addresses of the raft nodes. Version 2.0 did not record them. */
-  raft_addresses: v.optional(v.array(v.string()), []),
+  raft_addresses: v.array(v.string()),
   /** Whether `restore` or `recover` took the snapshot without a daemon, possibly on a standby's host. */
   is_saved_by_recovery: v.optional(v.literal(true)),
 });

@@ -108,15 +108,8 @@ describe('the parts of an error', () => {
     expect(received.parts).toEqual({ subject: 'nas', path: 'a.snap', fact: 'full', advice });
   });
 
-  it('are the sentences of a failure from version 2.0', () => {
+  it('are the sentences of a failure that was saved without parts', () => {
     const saved = tryParse(FaultSchema, { code: 'storage_failed', message: 'nas: full', advice: 'look' })!;
     expect(partsOf(saved)).toEqual({ fact: 'nas: full', advice: 'look' });
-  });
-
-  it('have the commands of the default advice in a failure from version 2.0', () => {
-    const advice = 'run "vault-snapshotd list" to see which snapshots exist';
-    expect(formatAdvice(partsOf({ code: 'not_found', message: 'gone', advice }).advice, 'shop')).toBe(
-      'run "vault-snapshotd list --cluster shop" to see which snapshots exist',
-    );
   });
 });

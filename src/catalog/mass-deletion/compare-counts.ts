@@ -25,9 +25,9 @@ export const MassDeletionSchema = v.object({
   mount: Id,
   before: Count,
   after: Count,
-  /** What `before` and `after` count. Version 2.0 can have stored null, which means storage entries. */
+  /** What `before` and `after` count. Null means storage entries. */
   unit: orNull(v.picklist(['secrets', 'entries'])),
-  /** When the daemon found the deletion. Version 2.0 did not record it. */
+  /** When the daemon found the deletion. */
   found_at: v.optional(Timestamp),
 });
 export type MassDeletion = Parsed<typeof MassDeletionSchema>;

@@ -34,7 +34,7 @@ export function selectJustAdded(deletions: readonly MassDeletion[], now: Date): 
   });
 }
 
-/** An entry from version 2.0 counts as found long ago. */
+/** An entry without `found_at` counts as found long ago. */
 function foundMs({ found_at }: MassDeletion): number {
   return found_at === undefined ? 0 : Date.parse(found_at);
 }

@@ -59,26 +59,19 @@ const RunResultSchema = v.object({
 
 const RunOutcomeSchema = v.union([RunResultSchema, FaultSchema]);
 
-/** A daemon of version 2.0 does not send these. */
-const ProblemsAfterRun = v.optional(v.array(ProblemSchema), []);
-
 const DelegatedRunSchema = v.object({
   kind: v.literal('run'),
-  run: v.object({ answer: RunOutcomeSchema }),
-  // The next two fields are only for the log. A daemon of version 2.0 does not send them.
-  node: v.optional(v.pick(ClusterStateSchema, ['role', 'reason', 'vault'])),
-  destinations: v.optional(
-    v.array(v.object({ name: v.string(), kind: v.string(), location: v.string() })),
-    [],
-  ),
-  problems: ProblemsAfterRun,
+  answer: RunOutcomeSchema,
+  // The next two fields are only for the log.
+  node: v.pick(ClusterStateSchema, ['role', 'reason', 'vault']),
+  destinations: v.array(v.object({ name: v.string(), kind: v.string(), location: v.string() })),
+  problems: v.array(ProblemSchema),
 });
 export type DelegatedRun = Parsed<typeof DelegatedRunSchema>;
 
 const OnceResponseSchema = v.variant('kind', [
   DelegatedRunSchema,
-  // Only a daemon of version 2.0 responds with `other cluster`.
-  v.object({ kind: v.picklist(['other configuration', 'other cluster']) }),
+  v.object({ kind: v.literal('other configuration') }),
 ]);
 
 export const DAEMON_REQUESTS = {
@@ -96,7 +89,7 @@ export const DAEMON_REQUESTS = {
   snapshot: (query: Query) => post('snapshot', query, RunResultSchema),
   /** Takes a snapshot of each cluster, and returns the key, the outcome and the problems of each. */
   snapshots: (query: Query) =>
-    post('snapshots', query, v.array(v.tuple([v.string(), RunOutcomeSchema, ProblemsAfterRun]))),
+    post('snapshots', query, v.array(v.tuple([v.string(), RunOutcomeSchema, v.array(ProblemSchema)]))),
   /** Returns the SHA-256 of each of the daemon's variables that sets a key. */
   variables: () => post('variables', {}, v.record(v.string(), v.string())),
 };

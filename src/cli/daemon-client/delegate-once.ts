@@ -27,7 +27,7 @@ export async function delegateOnce(
   log: Log,
   context: CommandContext,
 ): Promise<DelegatedRun | undefined> {
-  // A daemon that cannot tell its variables, such as one of version 2.0, does not get the run.
+  // A daemon that cannot tell its variables does not get the run.
   const differing = await findDifferingVariables(context).catch(() => undefined);
   if (differing?.length !== 0) return undefined;
 
@@ -43,7 +43,7 @@ export async function delegateOnce(
     'no_daemon',
   );
   if (response?.kind !== 'run') return undefined;
-  const { answer } = response.run;
+  const { answer } = response;
   if ('code' in answer && (answer.code === 'no_daemon' || answer.code === 'stopped')) return undefined;
 
   log.info({ event: 'daemon_asked' }, 'the daemon on this host has done this run');
@@ -51,10 +51,9 @@ export async function delegateOnce(
   return response;
 }
 
-function logOutcome(log: Log, { run: { answer }, node, destinations }: DelegatedRun): void {
+function logOutcome(log: Log, { answer, node, destinations }: DelegatedRun): void {
   if ('code' in answer) {
-    const wasSkipped = node ? logSkippedRun(log, node) : answer.code === 'standby';
-    if (!wasSkipped) logRunFailure(log, answer);
+    if (!logSkippedRun(log, node)) logRunFailure(log, answer);
     return;
   }
   const placeOf = (destination: string) =>

@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto';
-import { lstat, readFile, rm } from 'node:fs/promises';
+import { lstat, readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type * as v from 'valibot';
@@ -27,7 +27,7 @@ export class SavedFile {
   readonly #deps: SavedFileDeps;
   #latestContent: object | undefined;
   /** Resolves when all writes so far have ended. Each write waits for the previous write. */
-  #writeQueue = Promise.resolve(true);
+  #writeQueue = Promise.resolve();
   /** The path and the content of the last write, so that an unchanged file is not written again. */
   #lastWritten: unknown;
   /** Whether the last write failed. Only the first failure in a row is logged. */
@@ -61,35 +61,27 @@ export class SavedFile {
     }
   }
 
-  /** Resolves with whether the file has this content now. */
-  async save(content: object): Promise<boolean> {
+  async save(content: object): Promise<void> {
     this.#latestContent = content;
     this.#writeQueue = this.#writeQueue.then(() => this.#write(content));
-    return await this.#writeQueue;
+    await this.#writeQueue;
   }
 
   async isReadOnly(): Promise<boolean> {
     return (await this.#deps.isReadOnly?.()) ?? false;
   }
 
-  async remove(): Promise<void> {
-    await this.#deps
-      .path()
-      .then(rm)
-      .catch(() => undefined);
-  }
-
-  async #write(content: object): Promise<boolean> {
+  async #write(content: object): Promise<void> {
     // Skip this write if newer content is already waiting in the queue.
-    if (content !== this.#latestContent) return false;
+    if (content !== this.#latestContent) return;
     const { path, owner, log } = this.#deps;
     let file = '';
     try {
       file = await path();
       // Comparing the objects is much faster than comparing their JSON, because most parts are the same
       // objects as before.
-      if (isDeepStrictEqual({ file, content }, this.#lastWritten) && (await exists(file))) return true;
-      if (await this.isReadOnly()) return false;
+      if (isDeepStrictEqual({ file, content }, this.#lastWritten) && (await exists(file))) return;
+      if (await this.isReadOnly()) return;
       await replaceFile(file, JSON.stringify({ ...content, sum: checksumOf(content) }), owner);
       this.#lastWritten = { file, content };
       this.#hasFailed = false;
@@ -98,7 +90,6 @@ export class SavedFile {
       if (!this.#hasFailed) log.warn(fields, 'cannot save the state; alerts might repeat after a restart');
       this.#hasFailed = true;
     }
-    return !this.#hasFailed;
   }
 }
 

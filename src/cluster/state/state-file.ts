@@ -14,47 +14,34 @@ import { withStepResult } from './record.ts';
 import { initialState } from './refresh-state.ts';
 import type { SavedFile } from './saved-file.ts';
 
-const FORMAT = 2;
+const FORMAT = 3;
 /**
  * At most this many snapshots are saved per destination. The manifests of older snapshots are read again
  * after a restart.
  */
 const MAX_SAVED_SNAPSHOTS = 10_000;
 
-/** The file keeps the names that version 2.0 gave to `is_per_node` and `counts_as_own`. */
-const SavedDestinationSchema = v.pipe(
-  v.looseObject({ is_own: v.boolean(), last: v.optional(v.looseObject({ is_ours: v.boolean() })) }),
-  v.transform(({ is_own, last, ...rest }): unknown => ({
-    ...rest,
-    is_per_node: is_own,
-    ...(last && { last: { ...last, counts_as_own: last.is_ours } }),
-  })),
-  ClusterStateSchema.entries.destinations.item,
-);
-
-function withSavedNames({ is_per_node, last, ...rest }: DestinationState) {
-  if (!last) return { ...rest, is_own: is_per_node };
-  const { counts_as_own, ...snapshot } = last;
-  return { ...rest, is_own: is_per_node, last: { ...snapshot, is_ours: counts_as_own } };
-}
-
-const SavedStateSchema = v.object({
-  ...v.omit(ClusterStateSchema, ['at', 'key', 'node', 'role', 'reason', 'leads_without_gap_since']).entries,
-  destinations: v.array(SavedDestinationSchema),
-});
+const SavedStateSchema = v.omit(ClusterStateSchema, [
+  'at',
+  'key',
+  'node',
+  'role',
+  'reason',
+  'leads_without_gap_since',
+]);
 
 const StateFileSchema = v.variant('format', [
   v.object({
     format: v.literal(FORMAT),
-    /** The version of this program that has saved the file. Version 2.0 did not record it. */
-    version: v.optional(v.string()),
+    /** The version of this program that has saved the file. */
+    version: v.string(),
     fingerprint: v.string(),
     at: v.record(v.string(), v.string()),
     state: SavedStateSchema,
   }),
-  // A higher format number means that a later version of this program has written the file. Such a file is
+  // Another format number means that another version of this program has written the file. Such a file is
   // ignored without a warning.
-  v.object({ format: v.pipe(v.number(), v.gtValue(FORMAT)) }),
+  v.object({ format: v.pipe(v.number(), v.notValue(FORMAT)) }),
 ]);
 
 export type StateFile = ReturnType<typeof openStateFile>;
@@ -119,7 +106,7 @@ function toSavedState(fullState: ClusterState) {
     ...state,
     vault: savedVault,
     destinations: destinations.map(({ reachable_since: __, listed_at, ...destination }) => ({
-      ...withSavedNames(destination),
+      ...destination,
       // Save a constant instead of the real time. The next process only needs to know that a listing has ever
       // succeeded, because it lists the destination again in any case.
       ...(listed_at && { listed_at: toTime(0) }),

@@ -3,7 +3,6 @@
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import { takenAt } from '../../../src/snapshot/name.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey, ProgramHost, topicsOf } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
@@ -69,32 +68,6 @@ describe('an attacker who can write to a destination, but has no signing key,', 
 
     expect(await directory.snapshots()).toEqual([kept, latest]);
     expect(await host.topics()).toEqual(['missing']);
-  });
-
-  it('cannot hide a mass deletion with an unsigned hold, and "accept" does not sign it', async () => {
-    const engine = await createEngine(vault);
-    const directory = await SnapshotDirectory.create();
-    const settings = { ...directory.settings(), retain: 1, signing_key: await createSigningKey() };
-    const host = await ProgramHost.create(vault, settings);
-    const name = await host.takeSnapshot();
-    const time = takenAt(name)!.toISOString();
-    const losses = [{ mount: engine.path, before: 24, after: 0 }];
-    const hold = { name, until: '2999-01-01T00:00:00.000Z', losses, found_at: time, accepted_at: time };
-
-    await directory.writeRecord(`${name}.hold.json`, hold);
-    await engine.deleteSecrets();
-    await host.takeSnapshot();
-
-    expect(await host.problems()).toContainEqual(
-      expect.objectContaining({
-        topic: 'mass_deletion',
-        message: expect.stringContaining(`${engine.path} lost 24 of 24`),
-      }),
-    );
-    await host.accept('mass-deletion');
-    expect(await directory.readRecord(`${name}.hold.json`)).toEqual(hold);
-    for (const file of await directory.records(/^catalog-/))
-      expect(JSON.stringify(await directory.readRecord(file))).not.toContain(hold.until);
   });
 
   it('cannot hide a mass deletion from a new node with a forged catalog', async () => {

@@ -236,26 +236,6 @@ describe('a problem that a new snapshot does not solve', () => {
   });
 });
 
-it('keeps the open alerts of both files of version 2.0, and resolves each once', async () => {
-  const fixture = await createCliFixture({ settings: { addr: (await startFakeLeader()).address } });
-  const inState = (name: string) => join(fixture.home, 'state', name);
-  await fixture.put(2, { manifest: { records: { '00000000-0000-0000-0000-000000000000': 50 } } });
-  expect((await fixture.call(['--once'])).stderr).toMatch(/event=problem .*topic=mass_deletion/);
-  await rename(inState('daemon-alerts.json'), inState('aside'));
-  await fixture.call(['accept', 'mass-deletion', '--yes']);
-  await rm(join(fixture.folderOf('local'), nameHoursAgo(2)));
-  expect((await fixture.call(['--once'])).stderr).toMatch(/event=problem .*topic=missing/);
-  await rename(inState('aside'), inState('once-alerts.json'));
-
-  const { stderr } = await fixture.call(['--once']);
-
-  expect(stderr.match(/event=problem.*?topic=\w+/g)).toEqual([
-    expect.stringMatching(/problem_resolved .*mass_deletion/),
-  ]);
-  expect(alertFilesIn(fixture)).toEqual(['daemon-alerts.json']);
-  expect((await fixture.call(['--once'])).stderr).not.toContain('event=problem');
-});
-
 it('--once waits for another --once, so that both are in the saved state', async () => {
   const vault = await startFakeLeader();
   const fixture = await createCliFixture({ settings: { addr: vault.address } });

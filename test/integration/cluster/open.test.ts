@@ -144,10 +144,10 @@ function withChecksum(content: unknown): string {
 
 it.each([
   ['', 1],
-  [withChecksum({ format: 1 }), 1],
-  [withChecksum({ format: 2 }), 1],
+  [withChecksum({ format: 2 }), 0],
+  [withChecksum({ format: 3 }), 1],
   ['null', 1],
-  [withChecksum({ format: 2, at: {}, state: { destinations: [{}], jobs: {} } }), 1],
+  [withChecksum({ format: 3, at: {}, state: { destinations: [{}], jobs: {} } }), 1],
   ['{"format":99}', 1],
   [withChecksum({ format: 99 }), 0],
 ])('replaces a state file that is invalid or from another version: %s', async (text, warningCount) => {
@@ -156,7 +156,7 @@ it.each([
   const file = await findStateFile();
   await writeFile(file, text);
   expect(await watch()).toMatchObject({ snapshots: [{}, {}, {}], missing: [] });
-  expect(JSON.parse(await readFile(file, 'utf8'))).toMatchObject({ format: 2 });
+  expect(JSON.parse(await readFile(file, 'utf8'))).toMatchObject({ format: 3 });
   expect(log.lines.map(({ level }) => level)).toEqual(Array(warningCount).fill('warn'));
 });
 

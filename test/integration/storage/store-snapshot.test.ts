@@ -88,7 +88,6 @@ const EMPTY_LISTING = {
   leftovers: [],
   drills: [],
   catalogs: [],
-  legacyPinFiles: [],
   denied: new Map(),
 };
 

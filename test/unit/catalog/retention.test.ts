@@ -99,7 +99,7 @@ describe('a retention plan', () => {
   it('keeps a pinned snapshot until its pin ends', () => {
     const until = '2027-07-01T00:00:00.000Z';
     const name = 'raft_snapshot-1767268800000000000.snap';
-    const catalog = { ...newCatalog('aws'), protections: [{ name, until, reason: 'requested' as const }] };
+    const catalog = { ...newCatalog('aws'), pins: [{ name, until, reason: 'requested' as const }] };
     const snapshots = [
       snapshotAt('2026-01-03'),
       snapshotAt('2026-01-02'),

@@ -5,7 +5,7 @@
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import type { ClusterState, DestinationState, Failure } from '../../../src/cluster/state/cluster-state.ts';
-import { type ErrorCode, type Fault, SnapshotError } from '../../../src/errors.ts';
+import { type ErrorCode, SnapshotError } from '../../../src/errors.ts';
 import { describeKit } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems, summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
 import { isReporter, reportsForCluster } from '../../../src/monitoring/problems/reporter.ts';
@@ -427,14 +427,6 @@ describe('the list of problems', () => {
             last_drill: { ...SUCCESSFUL_DRILL, error: { code: 'failed', message: 'no key' } },
           }),
         ],
-      },
-      [],
-    ],
-    [
-      'no failure of the drill job that an earlier version has saved',
-      {
-        destinations: [exampleDestination('a', { last_drill: SUCCESSFUL_DRILL })],
-        jobs: { drill: exampleJob({ failure: ACCESS_DENIED }) },
       },
       [],
     ],
@@ -907,11 +899,8 @@ describe('the fix of a failed job', () => {
   const noSpace = new SnapshotError('storage_no_space', 'full', { subject: 's3' });
   const advice = 'free up space at the destination, or lower its own "retain" and run';
 
-  it.each<[name: string, Fault]>([
-    ['this version', noSpace.toJSON()],
-    ['version 2.0', { code: noSpace.code, message: noSpace.message, advice: noSpace.advice }],
-  ])('names the cluster, and the retry only once, if %s has saved the failure', (_name, fault) => {
-    const retention = exampleJob({ errors: { s3: { ...fault, since: ago(HOUR_MS) } } });
+  it('names the cluster, and the retry only once', () => {
+    const retention = exampleJob({ errors: { s3: { ...noSpace.toJSON(), since: ago(HOUR_MS) } } });
     const state = exampleState({ key: 'prod eu', supervisor: 'kubernetes', jobs: { retention } });
     expect(findProblems(state, NOW).map(({ fix }) => fix)).toEqual([
       `${advice} "vault-snapshotd prune --cluster 'prod eu'"`,

@@ -23,8 +23,8 @@ async function findFault(signatures: Signatures, record: RecordType, fields: obj
   );
 }
 
-/** Signs like version 2.0, which sorted the fields after parsing them. */
-async function signLikeVersion2(fields: object) {
+/** Signs as docs/manifest.md describes it, without the daemon's code. */
+async function signAsDocumented(fields: object) {
   const key = createPrivateKey((await OUR_KEYS.signingKey.read()).reveal());
   const text = JSON.stringify(fields, (_, value) => {
     if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
@@ -33,26 +33,17 @@ async function signLikeVersion2(fields: object) {
   return { ...fields, signature: sign(null, Buffer.from(text), key).toString('base64') };
 }
 
-/** Signs like version 1.1, which did not name the type of a record. */
-async function signWithoutType(fields: Record<string, string>) {
-  const key = createPrivateKey((await OUR_KEYS.signingKey.read()).reveal());
-  const text = JSON.stringify(fields, Object.keys(fields).sort());
-  return { ...fields, signature: sign(null, Buffer.from(text), key).toString('base64') };
-}
-
 describe('a signature', () => {
   it('is only valid for the kind of record that was signed', async () => {
     const signer = new Signatures({ cluster: 'shop', signingKey: OUR_KEYS.signingKey });
     const marker = await signer.sign('marker', { name: EXAMPLE_MANIFEST.name, record: 'drill' });
     expect(await findFault(verifier, 'marker', marker)).toBeUndefined();
-    expect(await findFault(verifier, 'drill', marker)).toBe(
-      'is signed as another kind of file, or in an old format',
-    );
+    expect(await findFault(verifier, 'drill', marker)).toBe('is signed as another kind of file');
   });
 
   it('is not valid if it does not name the kind of record', async () => {
-    expect(await findFault(verifier, 'marker', await signWithoutType({ name: 'a.snap' }))).toBe(
-      'is signed as another kind of file, or in an old format',
+    expect(await findFault(verifier, 'marker', await signAsDocumented({ name: 'a.snap' }))).toBe(
+      'is signed as another kind of file',
     );
   });
 
@@ -61,7 +52,7 @@ describe('a signature', () => {
     expect(await verifier.verify('manifest', Buffer.from(text))).toMatchObject(FIELDS);
   });
 
-  it('is the same as in version 2.0, even for unusual names and values', async () => {
+  it('has the documented format, even for unusual names and values', async () => {
     const names = [
       'b',
       '10',
@@ -82,7 +73,7 @@ describe('a signature', () => {
     const fields = { ...FIELDS, ...nested, nested, record: 'manifest', cluster: 'shop' };
     const signer = new Signatures({ cluster: 'shop', signingKey: OUR_KEYS.signingKey });
 
-    const signed = await signLikeVersion2(fields);
+    const signed = await signAsDocumented(fields);
 
     expect(await verifier.verify('manifest', renderManifest(signed))).toEqual(fields);
     expect(await signer.sign('manifest', fields)).toEqual(signed);

@@ -31,7 +31,7 @@ export interface ResticSnapshot {
   readonly size: number;
   readonly modifiedAt: Date;
   readonly note: string;
-  /** The random ID of the upload. It is undefined if an older version of the daemon has stored the object. */
+  /** The random ID of the upload. It is undefined if the snapshot has no such tag. */
   readonly uploadId: string | undefined;
   readonly isByRustic: boolean;
 }

@@ -189,7 +189,7 @@ export class Rules implements Observer {
     // Retention keeps snapshots that are missing at another destination.
     const lost = [...this.#cluster.lost.values()].flat().map(({ name }) => name);
     // A gradual mass deletion pins several snapshots. `Alerts` checks that it is real.
-    const { losses = [], protections = [] } = catalogIn(leader.objectsAt(destination)) ?? {};
+    const { losses = [], pins = [] } = catalogIn(leader.objectsAt(destination)) ?? {};
     const kept = [
       ...lost,
       ...losses.map(({ name }) => name),
@@ -216,7 +216,7 @@ export class Rules implements Observer {
 
     // A missing snapshot leaves the catalog when retention would have deleted it.
     for (const loss of leader.expectedAt(destination)) {
-      const isPinned = [...losses, ...protections].some(({ name }) => name === loss.name);
+      const isPinned = [...losses, ...pins].some(({ name }) => name === loss.name);
       const isKept = isPinned || this.#breaks.isAfter(leader, destination, loss.name);
       if (!isKept && loss.endMs < nowMs - DAY_MS && leader.hasRunUndisturbed(DAY_MS / 4, destination))
         this.#cluster.violate(`${subject}: the catalog still expects ${loss.name}`);

@@ -22,6 +22,14 @@ function samplesIn(text: string): readonly string[] {
 }
 
 describe('the metrics', () => {
+  it('count a failure of the process like that of a job', () => {
+    const state = exampleState({ jobs: {}, process_failures: { notify: ACCESS_DENIED, listen: undefined } });
+    const samples = samplesIn(renderMetrics([state], NOW));
+    expect(samples.filter((line) => line.startsWith('job_consecutive_failures'))).toEqual([
+      'job_consecutive_failures{cluster="prod-eu",name="notify"} 1',
+    ]);
+  });
+
   it('describe the state of a cluster', () => {
     const s3 = exampleDestination('s3', {
       last_drill: SUCCESSFUL_DRILL,

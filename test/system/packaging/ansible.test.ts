@@ -26,12 +26,14 @@ const exec = promisify(execFile);
 const PROGRAM = '/opt/program/bin/vault-snapshotd';
 const JOIN = `vault operator raft join -leader-ca-cert=@/etc/vault.d/ca.pem https://vault-2.example.com:8200
 vault operator unseal`;
+/** On a busy machine, five runs of the playbook take longer than the usual timeout. */
+const TIMEOUT_MS = 1_800_000;
 const INLINE_SECRET = 'a-secret-in-the-configuration';
 const VARIABLE_SECRET = 'a-secret-in-the-environment-file';
 
-it('sets up three nodes with one command, logs no secret, and changes nothing in a second run', async ({
-  signal,
-}) => {
+it('sets up three nodes with one command, logs no secret, and changes nothing in a second run', {
+  timeout: TIMEOUT_MS,
+}, async ({ signal }) => {
   const [{ nodes }] = await Promise.all([
     startHostedCluster(TESTED_SERVER, JOIN),
     installServer(ANSIBLE, console.error, signal),

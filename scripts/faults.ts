@@ -1,6 +1,7 @@
 // `npm run faults` runs the fault experiments of test/endurance/faults/ and writes their results to
 // docs/reliability.md. It needs root.
 
+import { spawnSync } from 'node:child_process';
 import { mkdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { POSSIBLE_EXPERIMENTS, type Verdict } from '../test/endurance/faults/experiments.ts';
@@ -24,6 +25,11 @@ async function readPinnedVersion(source: ServerSource): Promise<string> {
   return /==?([^\s=]+)/.exec(await pinOf(source))?.[1] ?? 'unknown version';
 }
 
+function readOpenSshVersion(): string {
+  const { stderr } = spawnSync('/usr/sbin/sshd', ['-V'], { encoding: 'utf8' });
+  return /OpenSSH_([\w.]+)/.exec(stderr)?.[1] ?? 'unknown version';
+}
+
 async function collectFacts(): Promise<PageFacts> {
   const { version, devDependencies } = JSON.parse(await readFile(join(ROOT, 'package.json'), 'utf8')) as {
     readonly version: string;
@@ -34,6 +40,7 @@ async function collectFacts(): Promise<PageFacts> {
     Node: process.versions.node,
     [TESTED_SERVER === OPENBAO ? 'OpenBao' : 'Vault']: await readPinnedVersion(TESTED_SERVER),
     SeaweedFS: await readPinnedVersion(SEAWEEDFS),
+    OpenSSH: readOpenSshVersion(),
     Azurite: devDependencies.azurite ?? '',
   };
   return { date: new Date().toISOString().slice(0, 10), versions };

@@ -9,7 +9,7 @@ import { expectCompleteAt, namesAt } from '../../support/program/destinations.ts
 import type { LogLine } from '../../support/program/log-lines.ts';
 import type { ProgramResult } from '../../support/program/program.ts';
 import { type ProxiedDestination, unfinishedUploads } from '../../support/program/storage-servers.ts';
-import type { ExpectedEnd, Experiment } from './experiments.ts';
+import { type ExpectedEnd, type Experiment, storesFiles } from './experiments.ts';
 import { type Host, RETAINED } from './host.ts';
 
 const RETRIES = 5;
@@ -146,13 +146,13 @@ async function unverifiedAt({ destination }: Host): Promise<readonly string[]> {
  * Returns whether the fault can end the run between the commit of a snapshot and its manifest. Such a
  * snapshot is kept as unverified (docs/contributing/decisions.md).
  */
-function canEndWithoutManifest({ fault, point }: Experiment): boolean {
-  return fault.end(point).outcome !== 'complete' && ['commit', 'readback', 'manifest'].includes(point);
+function canEndWithoutManifest({ fault, point, store }: Experiment): boolean {
+  return fault.end(point, store).outcome !== 'complete' && ['commit', 'readback', 'manifest'].includes(point);
 }
 
 export async function expectNoLeftovers({ fixture, experiment, destination }: Host): Promise<void> {
   expect(await leftoversIn(fixture.state)).toEqual([]);
-  if (experiment.store === 'local') {
+  if (storesFiles(experiment.store)) {
     expect((await listTree(fixture.destination)).filter((path) => path.includes('.partial'))).toEqual([]);
     return;
   }

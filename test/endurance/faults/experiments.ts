@@ -14,9 +14,14 @@ import { RUN_STEPS, type RunStep } from '../../support/program/run-requests.ts';
 import type { Moment } from '../../support/proxies/fault-proxy.ts';
 import type { Repeats } from './trigger.ts';
 
-/** The kinds of destination that each fault is tried with. */
-const STORES = ['local', 's3', 'gcs', 'azurite'] as const;
+/** The kinds of destination that each fault is tried with. `s3-small` gets its snapshot in one request. */
+const STORES = ['local', 's3', 's3-small', 'gcs', 'azurite', 'sftp'] as const;
 export type Store = (typeof STORES)[number];
+
+/** Whether the snapshots end up as files in a directory of the experiment. */
+export function storesFiles(store: Store): store is 'local' | 'sftp' {
+  return store === 'local' || store === 'sftp';
+}
 
 /** Where a fault happens: in a step of the run, in the spool, or everywhere. */
 export type Point = RunStep | 'spool' | 'run';
@@ -42,6 +47,7 @@ export type Action =
   | 'broken'
   | 'unavailable'
   | 'full'
+  | 'filled'
   | 'sealed'
   | 'restarted'
   | 'moved'
@@ -79,7 +85,7 @@ export interface Fault {
   /** Additional settings of the program. */
   readonly settings?: Settings;
   /** Returns how the run must end if the fault happens at this point. */
-  readonly end: (point: Point) => ExpectedEnd;
+  readonly end: (point: Point, store: Store) => ExpectedEnd;
 }
 
 const DESTINATION_STEPS: readonly Point[] = RUN_STEPS.filter((step) => step !== 'receive');
@@ -125,6 +131,17 @@ function denied(point: Point): ExpectedEnd {
   return point === 'readback'
     ? { outcome: 'complete', event: 'snapshot_not_compared' }
     : lasting(['vault_denied'], ['storage_denied'])(point);
+}
+
+/** An SFTP server gives no reason for a failed write, so that counts as a full disk, and is not retried. */
+function unavailable(point: Point, store: Store): ExpectedEnd {
+  return store === 'sftp' && point === 'write' ? failed('storage_no_space') : retried('vault_sealed')(point);
+}
+
+/** A full disk fails the run. An SFTP server gives no reason if it cannot rename a file. */
+function outOfSpace(point: Point, store: Store): ExpectedEnd {
+  if (point === 'spool') return failed('spool_failed');
+  return failed(store === 'sftp' && point === 'commit' ? 'storage_failed' : 'storage_no_space');
 }
 
 const SHORT_RUN: Settings = { snapshot_timeout: '20s' };
@@ -268,7 +285,7 @@ export const FAULTS: readonly Fault[] = [
     points: RUN_STEPS,
     moment: before,
     runs: 'once',
-    end: retried('vault_sealed'),
+    end: unavailable,
   },
   {
     name: 'full',
@@ -277,8 +294,18 @@ export const FAULTS: readonly Fault[] = [
     points: ['spool', 'write', 'commit'],
     moment: before,
     runs: 'once',
-    end: (point) => failed(point === 'spool' ? 'spool_failed' : 'storage_no_space'),
+    end: outOfSpace,
     repeats: 'always',
+    settings: SHORT_RUN,
+  },
+  {
+    name: 'filled',
+    title: 'disk fills up after the check for free space',
+    action: 'filled',
+    points: ['spool', 'write'],
+    moment: before,
+    runs: 'once',
+    end: outOfSpace,
     settings: SHORT_RUN,
   },
   {
@@ -358,14 +385,22 @@ const ONE_BUCKET = 'the GCS emulator has only one bucket';
 const NO_CONNECTION = 'a directory has no connection';
 const NO_STATUS =
   'a directory has no HTTP status. Instead of 403 and 503, the experiments use EACCES and EIO';
+const NO_SFTP_STATUS =
+  'SFTP has no HTTP status. Instead of 403 and 503, the experiments use "permission denied" and "failure"';
+const NO_DISK = 'a bucket has no free space to check, so this is the same as a full disk';
+const SAME_AS_S3 = 'a small snapshot only changes the request that commits it';
 
 function whyImpossible(store: Store, point: Point, { action }: Fault): string | undefined {
   if (point === 'open' && store === 'azurite') return NO_OPEN;
   if (point === 'write' && store === 'gcs') return ONE_REQUEST;
   if (action === 'recreated' && store === 'gcs') return ONE_BUCKET;
-  if (store !== 'local' || point === 'receive') return undefined;
-  if (action === 'cut') return NO_CONNECTION;
-  return action === 'throttled' || action === 'broken' ? NO_STATUS : undefined;
+  if (action === 'filled' && point === 'write' && !storesFiles(store)) return NO_DISK;
+  const disturbsVault = ['sealed', 'restarted', 'moved'].includes(action);
+  if (store === 's3-small' && (point !== 'commit' || disturbsVault)) return SAME_AS_S3;
+  if (!storesFiles(store) || point === 'receive') return undefined;
+  if (action === 'cut' && store === 'local') return NO_CONNECTION;
+  if (action !== 'throttled' && action !== 'broken') return undefined;
+  return store === 'local' ? NO_STATUS : NO_SFTP_STATUS;
 }
 
 /** Every fault at every point with every kind of destination. */
@@ -393,6 +428,7 @@ const CHECKS = {
   logged: 'the log shows the failure with the expected code',
   ended: 'the exit code is correct',
   counted: 'the status counts the failure',
+  retried: 'a single error does not fail retention',
   noticed: '`status` shows how many snapshots are missing',
   next: 'the next run succeeds',
   tidy: 'after that run, every snapshot is complete, and `retain` is respected',

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { mkdir, rm } from 'node:fs/promises';
+import { chmod, mkdir, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
@@ -11,6 +11,7 @@ import {
   type ProgramFixture,
   type Settings,
 } from '../../support/fixtures/program-fixture.ts';
+import { NOBODY } from '../../support/helpers/child.ts';
 import { mountSmallDisk } from '../../support/helpers/scratch.ts';
 import {
   configurationOf,
@@ -26,7 +27,8 @@ import {
   recreateBucket,
 } from '../../support/program/storage-servers.ts';
 import { FaultProxy } from '../../support/proxies/fault-proxy.ts';
-import type { Experiment } from './experiments.ts';
+import { SftpFaultProxy } from '../../support/proxies/sftp-fault-proxy.ts';
+import { type Experiment, type Store, storesFiles } from './experiments.ts';
 import { injectFault } from './inject.ts';
 import { PreloadServer } from './preload-server.ts';
 import { type Servers, type TestVault, vaultFor } from './servers.ts';
@@ -38,6 +40,10 @@ const SMALL_DISK_BYTES = 1_000_000;
 const LARGE_DISK_BYTES = 64_000_000;
 const DAY_MS = 86_400_000;
 
+interface FaultyDestination extends TestDestination {
+  readonly proxy?: FaultProxy | SftpFaultProxy;
+}
+
 /**
  * The host of one experiment: the program, its Vault, and a destination with two good snapshots. Proxies
  * between them cause the fault.
@@ -48,7 +54,7 @@ export class Host {
   readonly vault: TestVault;
   readonly vaultProxy: FaultProxy;
   readonly preload: PreloadServer;
-  readonly destination: TestDestination;
+  readonly destination: FaultyDestination;
   /** The snapshots from before the fault, oldest first. */
   readonly existingSnapshots: readonly string[];
   readonly #programs: RunningProgram[] = [];
@@ -71,7 +77,7 @@ export class Host {
 
   static async open(experiment: Experiment, servers: Servers): Promise<Host> {
     const { fault, store } = experiment;
-    const vault = await servers.vault(vaultFor(fault.action));
+    const vault = await servers.vault(experiment);
     const [vaultProxy, preload] = await Promise.all([
       FaultProxy.start('vault', (await vault.leader()).address),
       PreloadServer.start(),
@@ -83,12 +89,12 @@ export class Host {
       ...fault.settings,
     };
     const fixture = await createProgramFixture(vaultProxy.address, vault.role, settings);
-    const destination =
-      store === 'local' ? localDestination('local', fixture.destination) : await newDestination(store);
+    const destination = await openDestination(store, fixture, servers);
 
     await Promise.all([mkdir(fixture.state), mkdir(fixture.destination)]);
     await mountDisk(experiment, fixture, vault);
     const existingSnapshots = await vault.storeExisting(destination);
+    if (store === 'sftp') await giveToSftpUser(fixture);
 
     const host = new Host({
       experiment,
@@ -104,8 +110,8 @@ export class Host {
   }
 
   /** The proxy in front of the storage server, or undefined if the destination is a directory. */
-  get storageProxy(): FaultProxy | undefined {
-    return this.experiment.store === 'local' ? undefined : (this.destination as ProxiedDestination).proxy;
+  get storageProxy(): FaultyDestination['proxy'] {
+    return this.destination.proxy;
   }
 
   /**
@@ -150,8 +156,18 @@ export class Host {
     const keys = files.map((file) => objectKey(`${keyPrefix(this.destination.prefix)}${file}`));
     for (const key of keys) await this.destination.storage.delete(key, NEVER_ABORTED);
     if (action !== 'recreated') return;
-    if (this.experiment.store === 'local') await rm(this.fixture.destination, { recursive: true });
+    const { store } = this.experiment;
+    if (storesFiles(store)) await rm(this.fixture.destination, { recursive: true });
     else await recreateBucket(this.destination as ProxiedDestination, meanwhile);
+    // The SFTP user has no permission to create the directory.
+    if (store === 'sftp') await giveToSftpUser(this.fixture);
+  }
+
+  /** Shrinks the experiment's disk, so that the snapshot no longer fits. */
+  async fillDisk(): Promise<void> {
+    const path = this.fixture[diskOf(this.experiment)!];
+    const { blocks, bfree, bsize } = await statfs(path);
+    await resizeDisk(path, (blocks - bfree) * bsize + SMALL_DISK_BYTES);
   }
 
   /** Returns the daemon's status. Undefined if no daemon is running. */
@@ -170,7 +186,7 @@ export class Host {
     this.#trigger?.disable();
     const { fault } = this.experiment;
     const disk = diskOf(this.experiment);
-    if (disk && fault.action === 'full') await enlargeDisk(this.fixture[disk]);
+    if (disk) await resizeDisk(this.fixture[disk], LARGE_DISK_BYTES);
     if (vaultFor(fault.action) !== 'shared') {
       await this.#trigger?.settled();
       await this.vault.repair();
@@ -190,6 +206,8 @@ export class Host {
 
   /** Returns the variables that load preload.ts into the program, if the experiment needs it. */
   #environment(): Environment {
+    // Only the first program gets the fault.
+    if (this.#programs.length > 0) return {};
     const { store, fault } = this.experiment;
     let jumpMs = 0;
     if (fault.action === 'clock back') jumpMs = -DAY_MS;
@@ -208,17 +226,43 @@ export class Host {
   }
 }
 
+async function openDestination(
+  store: Store,
+  fixture: ProgramFixture,
+  servers: Servers,
+): Promise<FaultyDestination> {
+  if (!storesFiles(store)) return await newDestination(store === 's3-small' ? 's3' : store);
+  const directory = localDestination(store, fixture.destination);
+  if (store === 'local') return directory;
+  // The checks read the SFTP server's directory from the disk.
+  const proxy = await SftpFaultProxy.start(await servers.openSsh());
+  return {
+    ...directory,
+    block: 'sftp_storage',
+    settings: { ...directory.settings, ...proxy.settings },
+    proxy,
+  };
+}
+
+/** Creates the destination's directory if necessary, and lets the user of the SFTP server own it. */
+async function giveToSftpUser({ directory, destination }: ProgramFixture): Promise<void> {
+  await chmod(directory, 0o711);
+  await mkdir(destination, { recursive: true });
+  await promisify(execFile)('chown', ['-R', `${NOBODY}:${NOBODY}`, destination]);
+}
+
 /**
  * Returns the directory that needs a separate mount. On the same mount as the spool, the snapshot would be
  * linked instead of written and read back.
  */
 function diskOf({ point, store }: Experiment): 'state' | 'destination' | undefined {
   if (point === 'spool') return 'state';
+  if (store === 'sftp' && point === 'write') return 'destination';
   return store === 'local' && (point === 'write' || point === 'readback') ? 'destination' : undefined;
 }
 
 /**
- * Mounts a real disk if the experiment needs one, so that it can be full. For a storage server, the proxy
+ * Mounts a real disk if the experiment needs one, so that it can be full. For a bucket, the proxy
  * returns that error instead.
  */
 async function mountDisk(experiment: Experiment, fixture: ProgramFixture, vault: TestVault): Promise<void> {
@@ -229,6 +273,6 @@ async function mountDisk(experiment: Experiment, fixture: ProgramFixture, vault:
   await mountSmallDisk(fixture[disk], bytes);
 }
 
-async function enlargeDisk(path: string): Promise<void> {
-  await promisify(execFile)('mount', ['-o', `remount,size=${LARGE_DISK_BYTES}`, path]);
+async function resizeDisk(path: string, bytes: number): Promise<void> {
+  await promisify(execFile)('mount', ['-o', `remount,size=${bytes}`, path]);
 }

@@ -5,7 +5,7 @@ import { untilSignalsDelivered } from '../../support/fixtures/program-fixture.ts
 import type { RunningProgram } from '../../support/program/program.ts';
 import { RUN_STEPS, type RunStep } from '../../support/program/run-requests.ts';
 import type { ErrorResponse, Interference } from '../../support/proxies/fault-proxy.ts';
-import type { Action, Point, Store } from './experiments.ts';
+import { type Action, type Point, type Store, storesFiles } from './experiments.ts';
 import type { Host } from './host.ts';
 import { vaultFor } from './servers.ts';
 import { FaultTrigger } from './trigger.ts';
@@ -63,12 +63,17 @@ const ERRORS: Readonly<
 };
 
 const FILE_ERRORS: Partial<Record<Action, string>> = { denied: 'EACCES', full: 'ENOSPC' };
+const SFTP_PERMISSION_DENIED = 3;
+/** OpenSSH sends this status for both a full and a broken disk. */
+const SFTP_FAILURE = 4;
 
 /** Returns the response with which this kind of server reports the error. */
 function errorResponse(action: RefusingAction, store: Store | 'vault'): ErrorResponse {
   const { status, aws, gcp, azure, vault } = ERRORS[action];
   if (store === 'local') return fileError(action);
-  if (store === 's3')
+  if (store === 'sftp')
+    return { status: action === 'denied' ? SFTP_PERMISSION_DENIED : SFTP_FAILURE, body: '' };
+  if (store === 's3' || store === 's3-small')
     return { status, body: `<Error><Code>${aws}</Code><Message>injected fault</Message></Error>` };
   if (store === 'azurite') return { status, headers: { 'x-ms-error-code': azure }, body: '' };
   if (store === 'vault')
@@ -98,10 +103,13 @@ function fileError(action: Action): ErrorResponse {
  */
 export function injectFault(host: Host, program: () => RunningProgram): FaultTrigger | undefined {
   const { experiment, preload, storageProxy, vaultProxy } = host;
-  const { fault, point } = experiment;
-  const isLocalWrite = experiment.store === 'local' && point === 'write';
+  const { fault, store } = experiment;
+  // The spool's disk fills up when the download begins.
+  const point = fault.action === 'filled' && experiment.point === 'spool' ? 'receive' : experiment.point;
+  const isLocalWrite = store === 'local' && point === 'write';
   // Faults outside the steps of a run are prepared elsewhere, and a full local disk is really full.
-  if (!isStep(point) || (fault.action === 'full' && isLocalWrite)) return undefined;
+  if (!isStep(point) || (fault.action === 'full' && point === 'write' && storesFiles(store)))
+    return undefined;
 
   const planned = fault.moment(point);
   // `preload.ts` sees only the beginning and the end of a write.
@@ -123,10 +131,8 @@ function isStep(point: Point): point is RunStep {
 }
 
 /** Causes the fault, and returns what must happen to the current request. Undefined lets it continue. */
-async function causeFault(
-  { experiment, vault, preload, vaultProxy }: Host,
-  program: RunningProgram,
-): Promise<Interference | undefined> {
+async function causeFault(host: Host, program: RunningProgram): Promise<Interference | undefined> {
+  const { experiment, vault, preload, vaultProxy } = host;
   const { fault, point, store } = experiment;
   const { action } = fault;
   const target = point === 'receive' ? 'vault' : store;
@@ -153,6 +159,9 @@ async function causeFault(
       return 'cut';
     case 'gone':
       return target === 'local' ? fileError(action) : 'cut';
+    case 'filled':
+      await host.fillDisk();
+      return undefined;
     case 'sealed':
       await (await vault.leader()).seal();
       return undefined;

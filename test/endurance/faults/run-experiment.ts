@@ -1,15 +1,25 @@
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import { until } from '../../support/helpers/wait.ts';
+import { runInProcess } from '../../support/program/in-process.ts';
 import { type LogLine, linesOf } from '../../support/program/log-lines.ts';
 import type { RunningProgram } from '../../support/program/program.ts';
 import * as checks from './checks.ts';
-import { type Check, type ExpectedEnd, type Experiment, LOSSES, type Verdict } from './experiments.ts';
+import {
+  type Action,
+  type Check,
+  type ExpectedEnd,
+  type Experiment,
+  LOSSES,
+  type Verdict,
+} from './experiments.ts';
 import { Host } from './host.ts';
 import type { Servers } from './servers.ts';
 
 const RUN_ENDED = /"event":"run_(done|failed)"/;
 const RUN_DONE = /"event":"run_done"/;
+/** The faults after which a deletion is retried at once. */
+const TRANSIENT_ACTIONS: readonly Action[] = ['cut', 'throttled', 'broken', 'unavailable'];
 
 /**
  * Counts the checks of an experiment and collects their failures, so that one failure does not hide the
@@ -80,6 +90,8 @@ async function runOneProgram(host: Host, judge: Judge, programs: RunningProgram[
   const lastDaemon = daemon ?? startProgram();
   await takeAnotherSnapshot(host, judge);
   await judge.check('recovered', () => checks.expectRecovered(host));
+  if (TRANSIENT_ACTIONS.includes(fault.action))
+    await judge.check('retried', () => expect(linesOf(faultyProgram, 'prune_failed')).toEqual([]));
 
   await waitForCleanup(host);
   outputs.push(JSON.stringify(await host.status()));
@@ -116,8 +128,8 @@ async function finishFirstRun(
 }
 
 /** Returns the expected end of the run. */
-function endOf({ fault, point }: Experiment, lines: readonly LogLine[]): ExpectedEnd {
-  const end = fault.end(point);
+function endOf({ fault, point, store }: Experiment, lines: readonly LogLine[]): ExpectedEnd {
+  const end = fault.end(point, store);
   const mayComplete = end.outcome === 'failed' && end.mayComplete === true;
   return mayComplete && lines.some(({ event }) => event === 'run_done') ? { outcome: 'complete' } : end;
 }
@@ -130,7 +142,7 @@ async function judgeSnapshots(host: Host, judge: Judge): Promise<void> {
 /** Lets the daemon take one more snapshot, and waits until it is stored. */
 async function takeAnotherSnapshot(host: Host, judge: Judge): Promise<void> {
   await until('the daemon to answer', () => host.status());
-  const { code, stdout, stderr } = await host.start(['snapshot']).ended;
+  const { code, stdout, stderr } = await runInProcess(['snapshot', '--config', host.fixture.config]);
   await judge.check('next', () => expect(code, stdout + stderr).toBe(0));
 }
 

@@ -7,21 +7,24 @@ import { createProgramFixture, snapshotsIn } from '../../support/fixtures/progra
 import type { TestDestination } from '../../support/program/destinations.ts';
 import { runProgram } from '../../support/program/program.ts';
 import { AZURITE_KEY } from '../../support/servers/storage/azurite.ts';
+import { PASSWORD, type SftpServer, startOpenSsh } from '../../support/servers/storage/file-servers.ts';
 import { startCluster, VaultCluster } from '../../support/servers/vault/cluster.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
 import { type AppRole, appRole, fillVault } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 import { put } from '../../support/storage/operations.ts';
-import type { Action } from './experiments.ts';
+import type { Action, Experiment } from './experiments.ts';
 
 /** S3 gets a snapshot of this size in two parts, and its manifest in one request. */
-const SNAPSHOT_BYTES = 5_500_000;
+const LARGE_SNAPSHOT_BYTES = 5_500_000;
+/** A snapshot of this size still takes many reads and writes, but much less processor time. */
+const SMALL_SNAPSHOT_BYTES = 1_500_000;
 const DAY_MS = 86_400_000;
 /** The ages of the existing snapshots. They are older than any clock jump of the tests. */
 const EXISTING_AGES_MS = [20 * DAY_MS, 10 * DAY_MS];
 
 /**
- * Most experiments share one Vault. Those that seal or restart it use `disturbed`, and those that change the
+ * Most experiments share a Vault. Those that seal or restart it use `disturbed`, and those that change the
  * leader use `cluster`. Each of these two serves one experiment at a time.
  */
 export const VAULTS = ['shared', 'disturbed', 'cluster'] as const;
@@ -30,6 +33,15 @@ type VaultName = (typeof VAULTS)[number];
 export function vaultFor(action: Action): VaultName {
   if (action === 'moved') return 'cluster';
   return action === 'sealed' || action === 'restarted' ? 'disturbed' : 'shared';
+}
+
+/** Returns the large size where an upload in several parts makes a difference. */
+function snapshotBytesFor({ store, point, fault }: Experiment): number {
+  // The Vaults that serve one experiment at a time exist in only one size.
+  if (vaultFor(fault.action) !== 'shared') return LARGE_SNAPSHOT_BYTES;
+  const usesParts = store === 's3' || store === 'azurite';
+  const isAfterUpload = point === 'manifest' || point === 'prune';
+  return usesParts && !isAfterUpload ? LARGE_SNAPSHOT_BYTES : SMALL_SNAPSHOT_BYTES;
 }
 
 /** A Vault server or cluster, with a role and a snapshot of it. */
@@ -51,13 +63,13 @@ export class TestVault {
     this.#manifest = manifest;
   }
 
-  static async start(name: VaultName): Promise<TestVault> {
+  static async start(name: VaultName, snapshotBytes: number): Promise<TestVault> {
     const cluster =
       name === 'cluster'
         ? await startCluster(2, { hasElections: true })
         : new VaultCluster([await startVault()]);
     const leader = await cluster.leader();
-    await fillVault(leader, SNAPSHOT_BYTES);
+    await fillVault(leader, snapshotBytes);
     const role = await appRole(leader);
     const { config, destination } = await createProgramFixture(leader.address, role);
     const { code, stderr } = await runProgram(['--once', '--config', config]);
@@ -91,7 +103,7 @@ export class TestVault {
   /** Returns the secrets that must never appear in the program's output. */
   async secrets(): Promise<readonly string[]> {
     const { rootToken, keys } = await this.leader();
-    return [this.role.secretId, rootToken, ...keys, AZURITE_KEY, 'test-secret-key-of-seaweedfs'];
+    return [this.role.secretId, rootToken, ...keys, AZURITE_KEY, PASSWORD, 'test-secret-key-of-seaweedfs'];
   }
 
   /** Stores good snapshots from earlier days, and returns their names, oldest first. */
@@ -123,15 +135,26 @@ export class TestVault {
 
 /** The servers of all experiments. Each Vault starts when the first experiment needs it. */
 export class Servers {
-  readonly #vaults = new Map<VaultName, Promise<TestVault>>();
+  readonly #vaults = new Map<string, Promise<TestVault>>();
+  #openSsh: Promise<SftpServer> | undefined;
 
-  async vault(name: VaultName): Promise<TestVault> {
-    const vault = this.#vaults.get(name) ?? TestVault.start(name);
-    this.#vaults.set(name, vault);
+  async vault(experiment: Experiment): Promise<TestVault> {
+    const name = vaultFor(experiment.fault.action);
+    const snapshotBytes = snapshotBytesFor(experiment);
+    const key = `${name} ${snapshotBytes}`;
+    const vault = this.#vaults.get(key) ?? TestVault.start(name, snapshotBytes);
+    this.#vaults.set(key, vault);
     return await vault;
   }
 
+  async openSsh(): Promise<SftpServer> {
+    this.#openSsh ??= startOpenSsh();
+    return await this.#openSsh;
+  }
+
   async stop(): Promise<void> {
+    const openSsh = await this.#openSsh?.catch(() => undefined);
+    await openSsh?.stop();
     const vaults = await Promise.allSettled(this.#vaults.values());
     await Promise.all(
       vaults.map((vault) => (vault.status === 'fulfilled' ? vault.value.remove() : undefined)),

@@ -10,7 +10,7 @@ import { contentOf, keysOf } from '../storage/operations.ts';
 /** A destination with its configuration, and direct access to its files. */
 export interface TestDestination {
   readonly name: string;
-  readonly block: 'local_storage' | 'aws_storage' | 'google_storage' | 'azure_storage';
+  readonly block: 'local_storage' | 'aws_storage' | 'google_storage' | 'azure_storage' | 'sftp_storage';
   readonly settings: Settings;
   readonly prefix: string;
   readonly storage: Storage;

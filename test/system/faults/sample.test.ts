@@ -21,6 +21,7 @@ const TIMEOUT_MS = 5_400_000;
 const CRITICAL_IDS = [
   'local/commit/kill-after',
   's3/commit/cut-after',
+  'sftp/commit/cut-after',
   'gcs/readback/kill',
   'azurite/prune/kill-after',
   's3/receive/sealed',

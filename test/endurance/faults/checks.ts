@@ -4,7 +4,7 @@ import { expect } from 'vitest';
 import type { Result } from '../../../src/cli/result.ts';
 import { ERROR_CODES, SnapshotError } from '../../../src/errors.ts';
 import { leftoversIn, listTree } from '../../support/fixtures/program-fixture.ts';
-import { until } from '../../support/helpers/wait.ts';
+import { until, untilSparingly } from '../../support/helpers/wait.ts';
 import { expectCompleteAt, namesAt } from '../../support/program/destinations.ts';
 import type { LogLine } from '../../support/program/log-lines.ts';
 import type { ProgramResult } from '../../support/program/program.ts';
@@ -88,7 +88,7 @@ export async function expectCounted(host: Host, end: ExpectedEnd): Promise<void>
 export async function expectNoticed(host: Host, count: number): Promise<void> {
   const words = `${count === 1 ? '1 snapshot is' : `${count} snapshots are`} missing`;
   // The daemon lists its destinations after the run.
-  await until('the losses to be noticed', async () =>
+  await untilSparingly('the losses to be noticed', async () =>
     (await host.status())?.problems.some(({ message }) => message.startsWith(words)),
   );
   const { code, stdout } = await host.start(['status']).ended;
@@ -116,7 +116,7 @@ export async function expectRecovered(host: Host): Promise<void> {
     return JSON.stringify(actual) === JSON.stringify(expected);
   };
   // The daemon lists its destinations after the run.
-  await until('a healthy status', isRecovered).catch(() => expect(actual).toEqual(expected));
+  await untilSparingly('a healthy status', isRecovered).catch(() => expect(actual).toEqual(expected));
 }
 
 /** Checks that all snapshots are complete, and that retention has kept the right number of them. */

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { until } from '../../support/helpers/wait.ts';
+import { until, untilSparingly } from '../../support/helpers/wait.ts';
 import { runInProcess } from '../../support/program/in-process.ts';
 import { type LogLine, linesOf } from '../../support/program/log-lines.ts';
 import type { RunningProgram } from '../../support/program/program.ts';
@@ -141,7 +141,7 @@ async function judgeSnapshots(host: Host, judge: Judge): Promise<void> {
 
 /** Lets the daemon take one more snapshot, and waits until it is stored. */
 async function takeAnotherSnapshot(host: Host, judge: Judge): Promise<void> {
-  await until('the daemon to answer', () => host.status());
+  await untilSparingly('the daemon to answer', () => host.status());
   const { code, stdout, stderr } = await runInProcess(['snapshot', '--config', host.fixture.config]);
   await judge.check('next', () => expect(code, stdout + stderr).toBe(0));
 }
@@ -152,7 +152,7 @@ async function takeAnotherSnapshot(host: Host, judge: Judge): Promise<void> {
  * first snapshot is done.
  */
 async function waitForCleanup(host: Host): Promise<void> {
-  await until('the cleanup job to finish', async () => {
+  await untilSparingly('the cleanup job to finish', async () => {
     const cleanup = (await host.status())?.jobs.cleanup;
     return cleanup !== undefined && cleanup.pending.length === 0;
   });

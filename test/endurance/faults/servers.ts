@@ -36,9 +36,7 @@ export function vaultFor(action: Action): VaultName {
 }
 
 /** Returns the large size where an upload in several parts makes a difference. */
-function snapshotBytesFor({ store, point, fault }: Experiment): number {
-  // The Vaults that serve one experiment at a time exist in only one size.
-  if (vaultFor(fault.action) !== 'shared') return LARGE_SNAPSHOT_BYTES;
+function snapshotBytesFor({ store, point }: Experiment): number {
   const usesParts = store === 's3' || store === 'azurite';
   const isAfterUpload = point === 'manifest' || point === 'prune';
   return usesParts && !isAfterUpload ? LARGE_SNAPSHOT_BYTES : SMALL_SNAPSHOT_BYTES;

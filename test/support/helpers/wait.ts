@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 
 const INTERVAL_MS = 50;
+const LONG_INTERVAL_MS = 500;
 /**
  * How long tests wait for an event. This is enough for slow machines, but shorter than the test timeout, so
  * that the error shows which event is missing.
@@ -27,6 +28,11 @@ export async function until<T>(what: string, check: Check<T>, timeoutMs = WAIT_T
   return await poll(what, check, timeoutMs, () => true);
 }
 
+/** Waits like `until`, but calls `check` less often, because it takes much processor time. */
+export async function untilSparingly<T>(what: string, check: Check<T>): Promise<T> {
+  return await poll(what, check, WAIT_TIMEOUT_MS, () => true, LONG_INTERVAL_MS);
+}
+
 /** Waits like `until`, but fails at once if the process has ended. Each error quotes the end of its log. */
 export async function untilWhileRunning<T>(
   watched: WatchedProcess,
@@ -48,6 +54,7 @@ async function poll<T>(
   check: Check<T>,
   timeoutMs: number,
   isRunning: () => boolean,
+  intervalMs = INTERVAL_MS,
 ): Promise<T> {
   const deadline = performance.now() + timeoutMs;
   let cause: unknown;
@@ -62,7 +69,7 @@ async function poll<T>(
       cause = error;
     }
     if (hasEnded) throw new Error(`the process ended while the test waited for ${what}`, { cause });
-    await delay(INTERVAL_MS);
+    await delay(intervalMs);
   }
   throw new Error(`waited ${timeoutMs / 1000} s for ${what}`, { cause });
 }

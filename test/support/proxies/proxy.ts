@@ -1,7 +1,7 @@
 // This folder has proxies that stand between the program and a real server, so that a test can watch, delay,
 // change or break their traffic. This file is the HTTP proxy that most of them build on. fault-proxy.ts
 // breaks a chosen step of a run, and protecting-proxy.ts adds locks and encryption keys to emulators.
-// nat-gateway.ts and upload-gate.ts work on TCP connections.
+// nat-gateway.ts and upload-gate.ts work on TCP connections, and sftp-fault-proxy.ts on SFTP packets.
 
 import { once } from 'node:events';
 import { type IncomingMessage, request, type ServerResponse } from 'node:http';

@@ -27,7 +27,7 @@ const PORTS = [
 
 /**
  * Returns the same resources as the official OpenBao and Vault charts, with their names, labels and defaults.
- * Two more of their values are set: restricted security contexts, and a quick readiness probe with a path.
+ * It also sets these of their values: restricted security contexts, a CPU request and an HTTP probe.
  */
 export function serverChart(values: ServerChart): readonly object[] {
   const { name, image, replicas, podManagementPolicy, extraContainers = [], hasTls, hasRetryJoin } = values;
@@ -138,6 +138,8 @@ export function serverChart(values: ServerChart): readonly object[] {
                   ...(hasTls ? [{ name: variable('CACERT'), value: '/tls/vault.ca' }] : []),
                 ],
                 securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } },
+                // Without a request, a server gets almost no processor time on a busy node.
+                resources: { requests: { cpu: '100m' } },
                 readinessProbe: {
                   httpGet: {
                     path: '/v1/sys/health?standbyok=true',

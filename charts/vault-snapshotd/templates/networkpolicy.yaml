@@ -42,8 +42,11 @@ spec:
   policyTypes: [Ingress, Egress]
   egress:
     - ports: [{ port: 53, protocol: UDP }, { port: 53, protocol: TCP }]
+    {{- /* In these modes, `egress` must allow Vault, and `helm test` has to fail if it does not. */}}
+    {{- if not (has .Values.mode (list "deployment" "cronjob")) }}
     # The Vault and OpenBao charts put this label on their server pods.
     - to: [{ podSelector: { matchLabels: { component: server } } }]
       ports: [{ port: 8200 }]
+    {{- end }}
     {{- with .Values.networkPolicy.egress }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}

@@ -64,7 +64,7 @@ async function collectProofs(
 ): Promise<CheckedDestination> {
   const { name } = destination.storage;
   const { hasConditionalWrites = false } = destination.storage.definition;
-  const options = { name: probeName(), triesOverwrite: hasConditionalWrites };
+  const options = { name: probeName(), triesOverwrite: hasConditionalWrites, forcesMultipart: true };
   const access = await probe(destination, options, signal);
   if (!destination.isWriteOnly) requirePermissions(destination, access);
   const listed = access.listError

@@ -5,21 +5,25 @@ interface RoleScriptInput {
   readonly caFile: string | undefined;
   readonly serverName: string | undefined;
   readonly usesAppRole: boolean;
+  readonly authMount: string;
+  readonly canaryMount: string;
 }
 
 /**
  * Returns the shell script that prepares Vault for the configuration of `init`. It contains Vault's URL and asks
  * for a token, because sudo drops the operator's variables.
  */
-export function renderRoleScript({ url, caFile, serverName, usesAppRole }: RoleScriptInput): string {
+export function renderRoleScript(input: RoleScriptInput): string {
+  const { url, caFile, serverName, usesAppRole, authMount, canaryMount } = input;
   const exportIfUnset = (name: string, value: string) =>
     `[ -n "$${name}" ] || export ${name}=${toShellWord(value)}`;
   const defaults = [exportIfUnset('VAULT_ADDR', url)];
   // The CA file is missing if the script runs on a workstation instead of a node.
   if (caFile) defaults.push(`[ ! -e ${toShellWord(caFile)} ] || ${exportIfUnset('VAULT_CACERT', caFile)}`);
   if (serverName) defaults.push(exportIfUnset('VAULT_TLS_SERVER_NAME', serverName));
+  const mounts = `auth=${toShellWord(authMount)}\nkv=${toShellWord(canaryMount)}`;
   const lastStep = usesAppRole ? CREATE_APP_ROLE : MENTION_POLICY;
-  return `${[HEADER, defaults.join('\n'), LOG_IN, WRITE_POLICY, lastStep].join('\n\n')}\n`;
+  return `${[HEADER, defaults.join('\n'), mounts, LOG_IN, WRITE_POLICY, lastStep].join('\n\n')}\n`;
 }
 
 const HEADER = `#!/bin/sh
@@ -43,17 +47,20 @@ const LOG_IN = `if [ -z "$VAULT_TOKEN$BAO_TOKEN" ] && ! "$cli" token lookup >/de
   export VAULT_TOKEN
 fi`;
 
-const WRITE_POLICY = `# The daemon writes its canary to the KV engine at secret/. In version 1 of KV, paths have no "data/".
-"$cli" read sys/mounts/secret >/dev/null 2>&1 || "$cli" secrets enable -path=secret -version=2 kv
-engine=$("$cli" read -format=json sys/mounts/secret)
+const WRITE_POLICY = `# The daemon writes its canary to the KV engine at $kv. In version 1 of KV, paths have no "data/".
+"$cli" read "sys/mounts/$kv" >/dev/null 2>&1 || "$cli" secrets enable -path="$kv" -version=2 kv
+engine=$("$cli" read -format=json "sys/mounts/$kv")
 case $engine in
   *'"version": "2"'*) "$cli" policy write vault-snapshotd "$directory/snapshot-policy.hcl" ;;
-  *) sed 's|"secret/data/|"secret/|' "$directory/snapshot-policy.hcl" | "$cli" policy write vault-snapshotd - ;;
+  *) sed "s|$kv/data/|$kv/|" "$directory/snapshot-policy.hcl" | "$cli" policy write vault-snapshotd - ;;
 esac`;
 
-const CREATE_APP_ROLE = `role=auth/approle/role/vault-snapshotd
-"$cli" read sys/auth/approle >/dev/null 2>&1 || "$cli" auth enable approle
-"$cli" write $role token_policies=vault-snapshotd token_ttl=1h
+const CREATE_APP_ROLE = `role=auth/$auth/role/vault-snapshotd
+"$cli" read "sys/auth/$auth" >/dev/null 2>&1 || "$cli" auth enable -path="$auth" approle
+# An existing role keeps its other policies. They are printed as "[first second]".
+policies=$("$cli" read -field=token_policies $role 2>/dev/null | tr -d '[]')
+policies=$(printf '%s\\n' vault-snapshotd $policies | sort -u | paste -sd, -)
+"$cli" write $role token_policies="$policies" token_ttl=1h
 "$cli" read -field=role_id $role/role-id >"$directory/.role-id"
 "$cli" write -force -field=secret_id $role/secret-id >"$directory/.secret-id"
 

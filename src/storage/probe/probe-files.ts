@@ -57,15 +57,15 @@ export function messageWithoutLocation({ path = '', fact, message }: SnapshotErr
 export async function uploadProbe(
   storage: Storage,
   key: ObjectKey,
-  { bytes = PROBE_BYTES, ...options }: Pick<PutOptions, 'role' | 'probe'> & { readonly bytes?: Buffer },
+  { bytes = PROBE_BYTES, ...options }: Pick<PutOptions, 'role' | 'probe' | 'forcesMultipart'> & { readonly bytes?: Buffer },
   signal: AbortSignal,
 ): Promise<void> {
   const upload = async () => {
     const sent = await startTransfer(storage, signal);
     const putOptions = {
+      forcesMultipart: true,
       ...options,
       skipsExistenceCheck: true,
-      forcesMultipart: true,
       checksum: sent.checksum,
       sent,
     };

@@ -34,6 +34,8 @@ const OVERWRITTEN_BYTES = Buffer.from('Overwritten by vault-snapshotd. You can d
 interface ProbeOptions {
   readonly name: string;
   readonly triesOverwrite?: boolean;
+  /** Uploads like a large snapshot, which can need more permissions than a small one, such as `kms:Decrypt`. */
+  readonly forcesMultipart?: boolean;
 }
 
 export interface ProbeResult {
@@ -83,19 +85,19 @@ interface AccessSteps {
  */
 export async function probe(
   target: ProbeTarget,
-  { name, triesOverwrite = false }: ProbeOptions,
+  { name, triesOverwrite = false, forcesMultipart = false }: ProbeOptions,
   signal: AbortSignal,
 ): Promise<ProbeResult> {
   const { storage, prefix } = target;
   const protection = await storage.protection(signal);
   if (protection) {
-    const keptResult = await useKeptProbe(target, protection, signal);
+    const keptResult = await useKeptProbe(target, protection, forcesMultipart, signal);
     if (keptResult !== 'needs new probe') return keptResult;
   }
 
   const key = joinKey(prefix, name);
   try {
-    const object = { key, role: 'other', bytes: PROBE_BYTES, forcesMultipart: true } as const;
+    const object = { key, role: 'other', bytes: PROBE_BYTES, forcesMultipart } as const;
     await storeBytes(storage, object, ONE_ATTEMPT, signal);
     const reading = await catchRefusal(readBytes(storage, key, PROBE_BYTES.length, signal));
     const listing = await catchRefusal(findInListing(target, key, signal));
@@ -103,7 +105,7 @@ export async function probe(
     // compare the server's clock with ours.
     if (listing.value && storage.skewMs === undefined) storage.compareClock(listing.value);
     const overwrite = triesOverwrite
-      ? describeOverwrite(await tryToOverwrite(storage, key, signal))
+      ? describeOverwrite(await tryToOverwrite(storage, key, forcesMultipart, signal))
       : 'not tested';
     const removal = await catchRefusal(removeProbe(storage, key, signal));
     // In a bucket with versioning, the accepted overwrite has added a second version. Deleting that has made
@@ -130,11 +132,12 @@ export async function probe(
 async function useKeptProbe(
   target: ProbeTarget,
   protection: BucketProtection,
+  forcesMultipart: boolean,
   signal: AbortSignal,
 ): Promise<ProbeResult | 'needs new probe'> {
   const { storage, prefix } = target;
   const key = joinKey(prefix, KEPT_PROBE_NAME);
-  const origin = await ensureExists(storage, key, signal);
+  const origin = await ensureExists(storage, key, forcesMultipart, signal);
   if (origin === 'failed') return 'needs new probe';
   // Only use the kept probe if the bucket refuses to delete it. Otherwise, a concurrent `check` could delete
   // it in the middle of this test.
@@ -151,7 +154,7 @@ async function useKeptProbe(
     wasOverwritten && (await protection.startAndAbortUpload(joinKey(prefix, probeName()), 'other', signal));
   const overwriting: Step<'accepted'> = skipsOverwrite
     ? { value: 'accepted' }
-    : await tryToOverwrite(storage, key, signal);
+    : await tryToOverwrite(storage, key, forcesMultipart, signal);
 
   // If the probe is from an earlier check, the overwrite is this test's only upload. A refusal because the
   // object exists or is locked is expected. After any other error, a new probe has to test writing.
@@ -168,11 +171,12 @@ async function useKeptProbe(
 async function ensureExists(
   storage: Storage,
   key: ObjectKey,
+  forcesMultipart: boolean,
   signal: AbortSignal,
 ): Promise<'written' | 'existed' | 'failed'> {
   try {
     if (await ignoreCodes(storage.stat(key, signal), 'storage_denied')) return 'existed';
-    await uploadProbe(storage, key, { role: 'other' }, signal);
+    await uploadProbe(storage, key, { role: 'other', forcesMultipart }, signal);
     return 'written';
   } catch (thrown) {
     const error = toExpectedError(thrown, signal);
@@ -234,9 +238,10 @@ async function findInListing(
 async function tryToOverwrite(
   storage: Storage,
   key: ObjectKey,
+  forcesMultipart: boolean,
   signal: AbortSignal,
 ): Promise<Step<'accepted'>> {
-  const uploading = uploadProbe(storage, key, { role: 'other', bytes: OVERWRITTEN_BYTES }, signal);
+  const uploading = uploadProbe(storage, key, { role: 'other', bytes: OVERWRITTEN_BYTES, forcesMultipart }, signal);
   const { error } = await catchFailure(uploading, signal);
   return error ? { error } : { value: 'accepted' };
 }

@@ -500,6 +500,15 @@ it('watch --once fails if the latest snapshot was encrypted with another key', a
 });
 
 describe('init', () => {
+  it('prepares Vault for the chosen canary and auth path', async () => {
+    const out = await scratchDirectory();
+    await runCommand(['init', 'local', 'canary=kv/ops/canary', 'vault_auth_path=hosts', '--out', out]);
+    const policy = await readFile(join(out, 'snapshot-policy.hcl'), 'utf8');
+    expect(policy).toContain('path "kv/data/ops/canary*"');
+    expect(policy).toContain('path "auth/hosts/role/');
+    expect(await readFile(join(out, 'create-role.sh'), 'utf8')).toContain('auth=hosts\nkv=kv\n');
+  });
+
   it('writes a working configuration and never replaces one without --force', async () => {
     const out = await scratchDirectory();
     const init = (...extraArgs: readonly string[]) =>

@@ -50,7 +50,7 @@ it('lists every provider', () => {
 describe.each(PROVIDERS)('$name', (provider) => {
   it('has a configuration that loads', async () => {
     const loaded = await writeAndLoad({
-      'snapshot.json': provider.configuration.replaceAll('/etc/vault.d', 'DIR'),
+      'snapshot.json': provider.configuration.replaceAll('/etc/vault-snapshotd/snapshot-', 'DIR/'),
       's3-access-key': 'id',
       's3-secret-key': 'secret',
     });

@@ -126,7 +126,9 @@ describe('the requests of an upload', () => {
     const denies: Rule = ({ operation }) =>
       operation === denied ? { status: 403, code: 'AccessDenied' } : undefined;
     const { storage } = await openService([denies]);
-    const probing = probe({ storage, prefix: PREFIX }, { name: 'probe' }, NEVER_ABORTED);
+    const target = { storage, prefix: PREFIX };
+    await expect(probe(target, { name: 'small' }, NEVER_ABORTED)).resolves.toMatchObject({ isKept: false });
+    const probing = probe(target, { name: 'probe', forcesMultipart: true }, NEVER_ABORTED);
     await expect(probing).rejects.toMatchObject({ code: 'storage_denied' });
   });
 });

@@ -56,6 +56,7 @@
 - name: Write the configuration
   vars:
     # The configuration names the copied files by their paths on the host where init has run.
+    # For example, "/home/ann/setup/snapshot-role-id" becomes "/etc/vault-snapshotd/snapshot-role-id".
     vault_snapshotd_names: "{{ vault_snapshotd_secrets.results | map(attribute='item') | map('basename') | map('regex_escape') | join('|') }}"
     vault_snapshotd_old_directory: '"/[^"]*/(?=({{ vault_snapshotd_names }})")(?!")'
   ansible.builtin.copy:

@@ -30,6 +30,7 @@ imagePullSecrets: []
 # and the role vault-snapshotd. With `tls`, both use https://.
 config: {}
 # Runs `check --offline` in a pod after each upgrade, so that an invalid configuration makes the upgrade fail.
+# The modes drill and watch have no such check.
 checkAfterUpgrade: true
 
 cronjob:

@@ -12,7 +12,7 @@ import { NEVER_ABORTED, withTimeout } from '../base/async/timeout.ts';
 import type { ObjectKey } from '../base/object-key.ts';
 import { type ErrorCode, hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../errors.ts';
 import type { Checksum, PutOptions, StoredObject } from './contract.ts';
-import { existsError } from './errors.ts';
+import { existsError, isFirstResponse } from './errors.ts';
 import { createCrc32 } from './parts.ts';
 import type { Storage } from './storage.ts';
 
@@ -91,6 +91,8 @@ class StoreOperation {
   #state: UploadState = { name: 'not started' };
   /** If an upload is restarted after it has sent more bytes than expected, this is raised to that number. */
   #expectedSize: number | undefined;
+  /** Whether an upload might have arrived although it has failed, here or in a retry of the SDK. */
+  #mightHaveLostResponse = false;
 
   constructor(storage: Storage, { key, read, ...options }: NewObject, signal: AbortSignal) {
     this.#storage = storage;
@@ -143,6 +145,7 @@ class StoreOperation {
         sent.tag = result?.tag;
       }
     } catch (error) {
+      this.#mightHaveLostResponse ||= !wasRefused(error);
       if (hasCode(error, 'storage_exists')) return await this.#claimExisting();
       if (!hasCode(error, 'upload_restart') || restarts === MAX_RESTARTS) throw error;
       this.#expectedSize = Math.max(this.#expectedSize ?? 0, sent.size);
@@ -177,6 +180,7 @@ class StoreOperation {
     } catch (error) {
       // With write-only credentials, the taken name is the only sign that an upload without a response has arrived.
       if (!hasCode(error, 'storage_denied') || !this.#options.hasNewName) throw error;
+      if (!this.#mightHaveLostResponse) throw this.#locate(existsError());
       return { key: this.#key, size: expected.size, modifiedAt: new Date(), readError: error };
     }
     throw this.#locate(existsError());
@@ -291,6 +295,11 @@ class StoreOperation {
   #locate(error: SnapshotError): SnapshotError {
     return error.about(this.#storage.name, this.#key);
   }
+}
+
+/** Whether the error of an upload proves that it has stored nothing. */
+function wasRefused(error: unknown): boolean {
+  return hasCode(error, 'storage_exists') ? isFirstResponse(error) : hasCode(error, 'upload_restart');
 }
 
 export async function storeBytes(

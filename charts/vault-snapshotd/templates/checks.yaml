@@ -1,7 +1,8 @@
 {{- /* A running daemon ignores an invalid configuration and stays ready, so `helm upgrade --wait` would not notice it. */}}
 {{- $offline := list "check" "--offline" }}
 {{- $checks := list }}
-{{- if .Values.checkAfterUpgrade }}
+{{- /* `check` applies the daemon's rules, which a valid configuration for drills or the watcher can break. */}}
+{{- if and .Values.checkAfterUpgrade (not (has .Values.mode (list "drill" "watch"))) }}
   {{- $checks = append $checks (dict "name" "check" "hook" "post-upgrade" "args" $offline "delete" "before-hook-creation,hook-succeeded") }}
 {{- end }}
 {{- /* In the other modes, this release has no identity that can take and store snapshots. */}}

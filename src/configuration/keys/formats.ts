@@ -266,15 +266,15 @@ interface Canary {
   readonly required?: boolean;
 }
 
-const canary: Format<Canary> = {
+const canary = {
   rule: 'a path such as "secret/check_timestamp", or {"mount": "secret", "path": "check_timestamp"}',
   fields: describeFields(CanarySchema),
-  read(written) {
+  read(written): Canary | undefined {
     if (isRecord(written)) return { path: 'check_timestamp', ...parseObject(CanarySchema, written) };
     const [mount, ...names] = v.is(VaultPathSchema, written) ? written.split('/') : [];
     return mount && names.length > 0 ? { mount, path: names.join('/') } : undefined;
   },
-};
+} satisfies Format<Canary>;
 
 const path = stringMatching('an absolute path', /^\//);
 

@@ -57,7 +57,10 @@ export function messageWithoutLocation({ path = '', fact, message }: SnapshotErr
 export async function uploadProbe(
   storage: Storage,
   key: ObjectKey,
-  { bytes = PROBE_BYTES, ...options }: Pick<PutOptions, 'role' | 'probe' | 'forcesMultipart'> & { readonly bytes?: Buffer },
+  {
+    bytes = PROBE_BYTES,
+    ...options
+  }: Pick<PutOptions, 'role' | 'probe' | 'forcesMultipart'> & { readonly bytes?: Buffer },
   signal: AbortSignal,
 ): Promise<void> {
   const upload = async () => {

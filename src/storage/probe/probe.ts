@@ -241,7 +241,12 @@ async function tryToOverwrite(
   forcesMultipart: boolean,
   signal: AbortSignal,
 ): Promise<Step<'accepted'>> {
-  const uploading = uploadProbe(storage, key, { role: 'other', bytes: OVERWRITTEN_BYTES, forcesMultipart }, signal);
+  const uploading = uploadProbe(
+    storage,
+    key,
+    { role: 'other', bytes: OVERWRITTEN_BYTES, forcesMultipart },
+    signal,
+  );
   const { error } = await catchFailure(uploading, signal);
   return error ? { error } : { value: 'accepted' };
 }

@@ -22,7 +22,10 @@ const PREPARATIONS: Readonly<Record<string, (host: GuideHost) => Promise<void>>>
   // The first snapshot fails there, because the guide creates the repository.
   'docs/restic.md': (host) =>
     host.startDaemon({
-      restic_storage: { repository: '/srv/restic', password: { file: '/etc/vault-snapshotd/snapshot-restic-password' } },
+      restic_storage: {
+        repository: '/srv/restic',
+        password: { file: '/etc/vault-snapshotd/snapshot-restic-password' },
+      },
     }),
 };
 

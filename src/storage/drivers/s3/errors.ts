@@ -13,10 +13,11 @@ export const S3_ERRORS: ErrorRules = {
   read(error) {
     const status = s3StatusOf(error);
     const response = fieldOf(error, '$response');
-    const isPersistent = Number(fieldOf(fieldOf(error, '$metadata'), 'attempts')) > 1;
-    if (fieldOf(error, 'message') !== EMPTY_BODY) return { status, response, isPersistent };
+    const attempts = Number(fieldOf(fieldOf(error, '$metadata'), 'attempts'));
+    const facts = { status, response, isPersistent: attempts > 1, wasSentOnce: attempts === 1 };
+    if (fieldOf(error, 'message') !== EMPTY_BODY) return facts;
     const fact = status === 401 || status === 403 ? 'access denied' : 'request failed';
-    return { status, response, isPersistent, text: `${fact} (status ${status})`, isSelfExplanatory: true };
+    return { ...facts, text: `${fact} (status ${status})`, isSelfExplanatory: true };
   },
   meanings: [
     {

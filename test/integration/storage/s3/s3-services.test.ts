@@ -4,6 +4,7 @@
 import { randomBytes } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
 import { PutObjectCommand } from '@aws-sdk/client-s3';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
@@ -130,6 +131,28 @@ describe('the requests of an upload', () => {
     await expect(probe(target, { name: 'small' }, NEVER_ABORTED)).resolves.toMatchObject({ isKept: false });
     const probing = probe(target, { name: 'probe', forcesMultipart: true }, NEVER_ABORTED);
     await expect(probing).rejects.toMatchObject({ code: 'storage_denied' });
+  });
+});
+
+describe('a conflict with write-only credentials', () => {
+  const deniesReading: Rule = ({ operation }) =>
+    ['head', 'get', 'list'].includes(operation) ? { status: 403, code: 'AccessDenied' } : undefined;
+  const reportsConflict: Rule = ({ operation }) =>
+    operation === 'put' ? { status: 412, code: 'PreconditionFailed' } : undefined;
+
+  it('is a failure if it is the first response', async () => {
+    const { storage } = await openService([deniesReading, reportsConflict]);
+    const storing = put(storage, 'snapshot', { hasNewName: true, retries: RETRY });
+    await expect(storing).rejects.toMatchObject({ code: 'storage_exists' });
+  });
+
+  it('is a success if the SDK has lost a response before', async () => {
+    const losesResponse = firstOf('put', 1, async (exchange) => {
+      await buffer(await exchange.forward());
+      exchange.incoming.socket.destroy();
+    });
+    const { storage } = await openService([deniesReading, losesResponse, reportsConflict]);
+    await expect(put(storage, 'snapshot', { hasNewName: true })).resolves.toMatchObject({ size: 8 });
   });
 });
 

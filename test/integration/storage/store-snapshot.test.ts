@@ -83,13 +83,7 @@ async function putSnapshot(day: number, manifest: Partial<Manifest> | string = {
 
 const list = (destination = folder, signal = NEVER_ABORTED) =>
   listSnapshots(destination, { clusterId: CLUSTER_ID }, signal);
-const EMPTY_LISTING = {
-  snapshots: [],
-  leftovers: [],
-  drills: [],
-  catalogs: [],
-  denied: new Map(),
-};
+const EMPTY_LISTING = { count: 0, snapshots: [], leftovers: [], drills: [], catalogs: [], denied: new Map() };
 
 const signedFolder = () =>
   folderAt(root, { signatures: new Signatures({ cluster: 'shop', signingKey: createKeyPair().signingKey }) });

@@ -13,9 +13,9 @@ import {
 import {
   configurationOf,
   expectCompleteAt,
-  expectOnlySnapshotsAt,
   localDestination,
   namesAt,
+  type TestDestination,
 } from '../../support/program/destinations.ts';
 import { runProgram } from '../../support/program/program.ts';
 import { newDestination } from '../../support/program/storage-servers.ts';
@@ -63,6 +63,13 @@ async function runSuccessfully({ config }: ProgramFixture): Promise<void> {
   expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('run done') });
 }
 
+/** Retention keeps an unverified snapshot for an hour, because its manifest might still arrive. */
+async function snapshotsByState(destination: TestDestination) {
+  const { snapshots, manifests } = await namesAt(destination);
+  const verified = snapshots.filter((name) => manifests.includes(`${name}.json`));
+  return { verified, unverified: snapshots.filter((name) => !verified.includes(name)), manifests };
+}
+
 /** Kills a run at this point, checks what is left, and returns whether there was such a point. */
 type Kill = (operation: number, moment: string) => Promise<boolean>;
 
@@ -91,10 +98,11 @@ describe('a run that is killed at any file operation', () => {
       const isKilled = await runAndKill(fixture, operation, moment);
       await expectCompleteSnapshots(fixture.destination);
       const remaining = await snapshotsIn(fixture.destination);
+      const { unverified } = await snapshotsByState(localDestination('local', fixture.destination));
       await runSuccessfully(fixture);
       expect(await snapshotsIn(fixture.destination)).toEqual([...remaining, expect.any(String)]);
       await runSuccessfully(fixture);
-      await expectOnlySnapshots(fixture, RETAINED);
+      await expectOnlySnapshots(fixture, RETAINED, unverified);
       return isKilled;
     });
     expect(points).toBeGreaterThan(IS_FULL ? 50 : 1);
@@ -110,21 +118,24 @@ describe('a run that is killed at any file operation', () => {
       await fixture.configure(configurationOf(destinations));
       for (let run = 0; run < RETAINED; run++) await runSuccessfully(fixture);
       return async (operation, moment) => {
-        const before = await Promise.all(destinations.map(namesAt));
+        const before = await Promise.all(destinations.map(snapshotsByState));
         const isKilled = await runAndKill(fixture, operation, moment);
         for (const [index, destination] of destinations.entries()) {
-          const [oldest = '', latest = ''] = before[index]!.snapshots;
+          const [oldest = '', latest = ''] = before[index]!.verified;
           await expectCompleteAt(destination);
-          const { snapshots, manifests } = await namesAt(destination);
-          expect(snapshots).toContain(latest);
-          const verified = snapshots.filter((name) => manifests.includes(`${name}.json`));
-          if (!snapshots.includes(oldest)) expect(verified).toHaveLength(RETAINED);
+          const { verified } = await snapshotsByState(destination);
+          expect(verified).toContain(latest);
+          if (!verified.includes(oldest)) expect(verified).toHaveLength(RETAINED);
         }
-        // The second run deletes a snapshot that was left without its manifest.
+        const afterKill = await Promise.all(destinations.map(snapshotsByState));
         for (let run = 0; run < RETAINED; run++) await runSuccessfully(fixture);
-        await expectOnlySnapshots(fixture, RETAINED);
-        for (const destination of destinations)
-          expect((await expectOnlySnapshotsAt(destination)).size).toBe(RETAINED);
+        await expectOnlySnapshots(fixture, RETAINED, afterKill[0]!.unverified);
+        for (const [index, destination] of destinations.entries()) {
+          await expectCompleteAt(destination);
+          const { verified, unverified, manifests } = await snapshotsByState(destination);
+          expect([verified.length, manifests.length]).toEqual([RETAINED, RETAINED]);
+          expect(unverified).toEqual(afterKill[index]!.unverified);
+        }
         return isKilled;
       };
     });

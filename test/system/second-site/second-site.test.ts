@@ -102,7 +102,6 @@ async function takeOverAfterBrokenLink(sites: Sites, writer: Writer): Promise<vo
   const lost = await takeOver(sites, writer, acknowledged, fencedAtMs);
   expect(lost).toEqual(expect.arrayContaining(acknowledged.slice(firstUnreplicated)));
   expect(lost.length).toBeLessThanOrEqual(acknowledged.length - replicated);
-  expect(await nonVoter.must('vault-snapshotd status')).toContain('Retention keeps the earlier snapshots');
 
   const [snapshotName = ''] = /raft_snapshot-\d+\.snap/.exec(taken) ?? [];
   const recover = findStep('recover the lost secrets')

@@ -6,8 +6,8 @@
 // 3. Local destinations get the rest. On the spool's disk, they leave a second reserve, so that the spool still
 //    fits after Vault's data and the logs have grown.
 //
-// So a local destination fails first, and the other destinations continue. Runs, `check`, `copy` and the early
-// warning in `cluster/space/` all use this rule.
+// So a local destination fails first, and the other destinations continue. Snapshot runs, the commands `check`
+// and `copy`, and the early warning in `cluster/space/` all use this rule.
 
 import type { Disk } from '../base/file-system.ts';
 import { formatBytes } from '../base/units.ts';

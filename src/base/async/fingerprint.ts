@@ -1,6 +1,6 @@
 // A *fingerprint* shows whether this process has read the same bytes twice, for example from the spool.
 //
-// It is a GMAC, the authentication tag of AES-GCM, which processors compute several times faster than SHA-256 or
+// A fingerprint is the keyed checksum of AES-GCM (a GMAC). Processors compute that much faster than SHA-256 or
 // even CRC-32. Without the random key, nobody can find two contents with the same fingerprint. All fingerprints
 // share one nonce, so that they can be compared. That is only safe while they stay in this process: never store,
 // send or log one.

@@ -2,7 +2,7 @@ import { HOUR_MS } from '../../base/units.ts';
 import { ignoreCodes } from '../../errors.ts';
 import type { Space } from '../../storage/disk-space.ts';
 import type { Cluster } from '../cluster.ts';
-import { type ClusterState, type DiskState, toFailure } from '../state/cluster-state.ts';
+import { type ClusterState, type DiskState, isJobRunning, toFailure } from '../state/cluster-state.ts';
 import { findComingShortage, forecastGrowth } from './forecast.ts';
 import {
   FIRST_SNAPSHOT_BYTES,
@@ -59,6 +59,6 @@ export async function refreshDisks(
  * there can always be a run, so a measurement waits for an hour at most.
  */
 function shouldWaitForRun({ jobs: { snapshot }, disks: [spool] = [] }: ClusterState, now: Date): boolean {
-  const isRunning = snapshot !== undefined && snapshot.started_at !== '' && snapshot.ended_at === undefined;
+  const isRunning = snapshot !== undefined && isJobRunning(snapshot);
   return isRunning && spool !== undefined && now.getTime() - Date.parse(spool.measured_at) < HOUR_MS;
 }

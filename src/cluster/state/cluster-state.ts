@@ -263,6 +263,14 @@ export const NEVER_RUN: JobState = {
 };
 
 /**
+ * Whether the job's latest run has not ended. A missing `ended_at` alone does not prove that: after a canceled
+ * first run, both `ended_at` and `started_at` are empty.
+ */
+export function isJobRunning(job: JobState): boolean {
+  return job.started_at !== '' && !job.ended_at;
+}
+
+/**
  * Records an error as a failure. If the `previous` attempt failed, too, the new failure keeps its `since`, so
  * that it shows when the failures began.
  */

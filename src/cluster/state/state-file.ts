@@ -6,6 +6,7 @@ import {
   type ClusterState,
   ClusterStateSchema,
   type DestinationState,
+  isJobRunning,
   type JobState,
   toTime,
   withLocations,
@@ -124,7 +125,7 @@ function withInterruptedAliases(
   { jobs, destinations }: Pick<ClusterState, 'jobs' | 'destinations'>,
   cluster: Cluster,
 ): readonly DestinationState[] {
-  if (!jobs.snapshot || !wasRunning(jobs.snapshot)) return destinations;
+  if (!jobs.snapshot || !isJobRunning(jobs.snapshot)) return destinations;
   return destinations.map((destination) => {
     const { alias } = cluster.destinations.find(({ storage }) => storage.name === destination.name) ?? {};
     if (alias === undefined) return destination;
@@ -137,14 +138,6 @@ function withInterruptedAliases(
 /** Counts each run that was in progress as failed, because it ended with the last process. */
 function failInterruptedRuns(jobs: ClusterState['jobs']): ClusterState['jobs'] {
   const failIfRunning = (job: JobState): JobState =>
-    wasRunning(job) ? { ...job, ended_at: job.started_at, failures: job.failures + 1 } : job;
+    isJobRunning(job) ? { ...job, ended_at: job.started_at, failures: job.failures + 1 } : job;
   return Object.fromEntries(Object.entries(jobs).map(([name, job]) => [name, failIfRunning(job)]));
-}
-
-/**
- * Whether a run was in progress when the state was saved. A missing `ended_at` alone does not prove that:
- * after a canceled first run, both `ended_at` and `started_at` are empty.
- */
-function wasRunning(job: JobState): boolean {
-  return job.started_at !== '' && !job.ended_at;
 }

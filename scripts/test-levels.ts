@@ -11,6 +11,7 @@ export const CI_ROOT_TESTS = [
   'test/system/docs/readme.test.ts',
   'test/system/permissions/*.test.ts',
   'test/system/disks/*.test.ts',
+  'test/system/recovery/oom-score.test.ts',
   'test/integration/storage/s3/minio.slow.test.ts',
   'test/e2e/security/s3-samples.slow.test.ts',
 ];

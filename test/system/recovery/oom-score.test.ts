@@ -1,9 +1,9 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { SnapshotError } from '../../../../src/errors.ts';
-import { startIsolatedServer } from '../../../../src/recovery/sandbox/isolated-server.ts';
-import { scratchDirectory } from '../../../support/helpers/scratch.ts';
+import type { SnapshotError } from '../../../src/errors.ts';
+import { startIsolatedServer } from '../../../src/recovery/sandbox/isolated-server.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
 
 it('makes an isolated server the first process that the kernel kills for lack of memory', async () => {
   const binary = join(await scratchDirectory(), 'vault');

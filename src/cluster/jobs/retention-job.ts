@@ -132,10 +132,10 @@ export async function runRetention(
   };
   return await retryOnConflict(async (isLastAttempt) => {
     const planned = await planPrune(cluster, destination, state, options, signal);
-    const { catalog, plan, dropped, inventory } = planned;
+    const { catalog, plan, dropped, unstored, inventory } = planned;
     if (inventory.readError) {
       if (!record) throw inventory.readError;
-      record(storage.name, (known) => withoutFiles(known, dropped));
+      record(storage.name, (known) => ({ ...withoutFiles(known, dropped), unstored }));
     }
     try {
       if (catalog && destination.staticName === undefined) await store(catalog, planned, isLastAttempt);

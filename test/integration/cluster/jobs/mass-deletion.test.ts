@@ -349,6 +349,31 @@ describe('the last snapshot before a mass deletion', () => {
     expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
   });
 
+  it('stays and is reported while the catalog cannot be read, and is recorded afterwards', async () => {
+    const clock = new FakeClock();
+    const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+    const destination = destinationOf(aws, { retain: { ...KEEP_ALL, last: 1 } });
+    const fixture = await createClusterFixture([destination], { clock });
+    await takeHourly(fixture, [archiveWith(100)]);
+    const [firstKey, firstCatalog] = [...aws.objects].find(([key]) => key.endsWith(catalogName(1)))!;
+    const archivedKey = firstKey.replace(catalogName(1), catalogName(2));
+    aws.objects.set(archivedKey, firstCatalog);
+    const read = aws.read.bind(aws);
+    aws.read = (key, signal) => {
+      if (key === archivedKey) throw new SnapshotError('object_cold', 'archived');
+      return read(key, signal);
+    };
+
+    await takeHourly(fixture, [archiveWith(120), archiveWith(3), archiveWith(3)]);
+    expect(snapshotTimesIn(aws)).toEqual(['2026-03-01T12:00', '2026-03-01T13:00', '2026-03-01T15:00']);
+    expect(topicsOf(fixture).sort()).toEqual(['mass_deletion', 'unreadable']);
+
+    aws.read = read;
+    await takeHourly(fixture, [archiveWith(3)]);
+    expect(lossesIn(fixture)).toEqual([`13:00 ${MOUNT} 120 > 3`]);
+    expect(topicsOf(fixture)).toEqual(['mass_deletion']);
+  });
+
   it('is found across a break, which is also reported while the catalog cannot be stored', async () => {
     const { aws, fixture } = await createHourlyCluster();
     await takeHourly(fixture, [archiveWith(100)]);

@@ -1,4 +1,5 @@
 import { toShellWord } from '../../base/text/shell-word.ts';
+import type { CanaryPath } from '../../vault/canary.ts';
 
 interface RoleScriptInput {
   readonly url: string;
@@ -6,7 +7,7 @@ interface RoleScriptInput {
   readonly serverName: string | undefined;
   readonly usesAppRole: boolean;
   readonly authMount: string;
-  readonly canaryMount: string;
+  readonly canary: CanaryPath;
 }
 
 /**
@@ -14,14 +15,18 @@ interface RoleScriptInput {
  * for a token, because sudo drops the operator's variables.
  */
 export function renderRoleScript(input: RoleScriptInput): string {
-  const { url, caFile, serverName, usesAppRole, authMount, canaryMount } = input;
+  const { url, caFile, serverName, usesAppRole, authMount, canary } = input;
   const exportIfUnset = (name: string, value: string) =>
     `[ -n "$${name}" ] || export ${name}=${toShellWord(value)}`;
   const defaults = [exportIfUnset('VAULT_ADDR', url)];
   // The CA file is missing if the script runs on a workstation instead of a node.
   if (caFile) defaults.push(`[ ! -e ${toShellWord(caFile)} ] || ${exportIfUnset('VAULT_CACERT', caFile)}`);
   if (serverName) defaults.push(exportIfUnset('VAULT_TLS_SERVER_NAME', serverName));
-  const mounts = `auth=${toShellWord(authMount)}\nkv=${toShellWord(canaryMount)}`;
+  const mounts = [
+    `auth=${toShellWord(authMount)}`,
+    `kv=${toShellWord(canary.mount)}`,
+    `kv_namespace=${toShellWord(canary.namespace ?? '')}`,
+  ].join('\n');
   const lastStep = usesAppRole ? CREATE_APP_ROLE : MENTION_POLICY;
   return `${[HEADER, defaults.join('\n'), mounts, LOG_IN, WRITE_POLICY, lastStep].join('\n\n')}\n`;
 }
@@ -48,8 +53,9 @@ const LOG_IN = `if [ -z "$VAULT_TOKEN$BAO_TOKEN" ] && ! "$cli" token lookup >/de
 fi`;
 
 const WRITE_POLICY = `# The daemon writes its canary to the KV engine at $kv. In version 1 of KV, paths have no "data/".
-"$cli" read "sys/mounts/$kv" >/dev/null 2>&1 || "$cli" secrets enable -path="$kv" -version=2 kv
-engine=$("$cli" read -format=json "sys/mounts/$kv")
+"$cli" read -namespace="$kv_namespace" "sys/mounts/$kv" >/dev/null 2>&1 ||
+  "$cli" secrets enable -namespace="$kv_namespace" -path="$kv" -version=2 kv
+engine=$("$cli" read -namespace="$kv_namespace" -format=json "sys/mounts/$kv")
 case $engine in
   *'"version": "2"'*) "$cli" policy write vault-snapshotd "$directory/snapshot-policy.hcl" ;;
   *) sed "s|$kv/data/|$kv/|" "$directory/snapshot-policy.hcl" | "$cli" policy write vault-snapshotd - ;;

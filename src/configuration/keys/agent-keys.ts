@@ -1,5 +1,5 @@
-// This program replaces the Lucretius snapshot agent and its forks, whose configuration files must work
-// unchanged. This file translates their keys that have another name or meaning here. "Agent" never means
+// This program replaces the Lucretius snapshot agent and its forks, and reads their configuration
+// files. This file translates their keys that have another name or meaning here. "Agent" never means
 // Vault Agent here. The translation `null` skips a key, and `refused` makes the key an error. The
 // translations for each kind of destination are in `storage/drivers/`.
 

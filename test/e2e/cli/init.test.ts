@@ -8,8 +8,9 @@ import { snapshotsIn } from '../../support/fixtures/program-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { runProgram } from '../../support/program/program.ts';
 import { ROOT } from '../../support/repository/root.ts';
-import { serverBinary, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
+import { OPENBAO, serverBinary, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
 import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
+import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 
 it.each([
   { cli: 'vault', hasKvVersion1: false },
@@ -20,6 +21,22 @@ it.each([
 }) => {
   const vault = await vaultForTest();
   if (hasKvVersion1) await vault.write('sys/mounts/secret', { type: 'kv' });
+  await expectWorkingSetup(vault, cli);
+});
+
+it('prepares a canary in a namespace', async () => {
+  const vault = await vaultForTest({ binary: await serverBinary(OPENBAO) });
+  await vault.write('sys/namespaces/team');
+  await expectWorkingSetup(vault, 'bao', 'canary={namespace: team, mount: kv, required: true}');
+  const { status } = await vault.request('GET', 'team/kv/data/check_timestamp', undefined, vault.rootToken);
+  expect(status).toBe(200);
+});
+
+async function expectWorkingSetup(
+  vault: VaultNode,
+  cli: string,
+  ...settings: readonly string[]
+): Promise<void> {
   const directory = await scratchDirectory();
   const bin = join(directory, 'bin');
   await mkdir(bin);
@@ -33,6 +50,7 @@ it.each([
     'local',
     `path=${destination}`,
     `addr=${vault.address}`,
+    ...settings,
     '--out',
     out,
   ]);
@@ -53,4 +71,4 @@ it.each([
   const onceArgs = ['--once', '--config', join(out, 'snapshot.json')];
   expect(await runProgram(onceArgs, { STATE_DIRECTORY: env.STATE_DIRECTORY })).toMatchObject({ code: 0 });
   expect(await snapshotsIn(destination)).toHaveLength(1);
-});
+}

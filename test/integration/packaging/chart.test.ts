@@ -320,6 +320,11 @@ describe('the Helm chart', () => {
       expect(metadata.annotations?.team, kind).toBe('security');
   });
 
+  it.each(['drill', 'watch'])('does not apply the checks for a daemon in %s mode', async (mode) => {
+    const hooks = (await render(mode)).filter(({ metadata }) => metadata.annotations?.['helm.sh/hook']);
+    expect(hooks).toEqual([]);
+  });
+
   it('lists every value in its README', () => {
     const values = parse(readRepositoryFile('charts/vault-snapshotd/values.yaml')) as object;
     const readme = readRepositoryFile('charts/vault-snapshotd/README.md');

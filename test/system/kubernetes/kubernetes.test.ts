@@ -399,7 +399,6 @@ itConcurrent(
     expect(await operator.installAsDocumented('vault-drill', 'drill.yaml', drill)).toContain(
       'accepted, not opened',
     );
-    await kubernetes.helm('test', 'vault-drill', '--namespace=openbao');
 
     const { token, keys } = operator;
     const yes: Dialog = [['[y/N] ', 'y']];

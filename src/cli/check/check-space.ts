@@ -39,7 +39,8 @@ export async function checkSpace(
     listed.some(({ name }) => name === storage.name),
   );
   const spaces = await measureDestinations(destinations, spool, stop);
-  const snapshotBytes = latestSnapshotSize(listed);
+  // An unverified snapshot, such as one from the Lucretius agent, is a better estimate than none.
+  const snapshotBytes = latestSnapshotSize(listed) ?? listed.flatMap(({ snapshots }) => snapshots)[0]?.size;
   const context = { destinations, listed, spaces, now: cluster.clock.now() };
   return {
     spool: { check: 'spool', ...judgeSpool(spool, snapshotBytes ?? FIRST_SNAPSHOT_BYTES) },

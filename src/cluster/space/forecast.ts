@@ -3,6 +3,7 @@
 
 import { averageIntervalMs } from '../../base/time/schedule.ts';
 import { DAY_MS, formatBytes, formatCount, HOUR_MS } from '../../base/units.ts';
+import { actualIntervalMs } from '../../catalog/retention.ts';
 import { keepsEverything, type RetentionPolicy } from '../../configuration/keys/retention.ts';
 import type { SnapshotError } from '../../errors.ts';
 import { findLackOfSpace, neededBytes, type Space, spaceError } from '../../storage/disk-space.ts';
@@ -17,7 +18,7 @@ const MAX_LOOKAHEAD_RUNS = 100;
 /** How many snapshots will be added to a disk. */
 export interface Growth {
   readonly soon: number;
-  /** This is infinite if `retain` keeps everything. */
+  /** This is infinite if `retain` keeps everything, and nothing expires. */
   readonly eventually: number;
 }
 
@@ -34,12 +35,14 @@ export function forecastGrowth(space: Space, { destinations, listed, spaces, now
   const sharing = space.disk ? spaces.filter(({ disk }) => disk?.id === space.disk?.id) : [space];
   let soon = 0;
   let eventually = 0;
-  for (const { storage, retain, rule } of destinations) {
+  for (const { storage, retain, rule, expiresAfterMs = Number.POSITIVE_INFINITY } of destinations) {
     if (!sharing.some(({ destination }) => destination === storage.name)) continue;
     const { snapshots = [], count = snapshots.length } =
       listed.find(({ name }) => name === storage.name) ?? {};
-    const everyMs = averageIntervalMs(rule, now);
-    const countAdded = (historyMs: number) => Math.max(0, countRetained(retain, everyMs, historyMs) - count);
+    const everyMs = actualIntervalMs(averageIntervalMs(rule, now), snapshots, now);
+    const maxCount = Math.ceil(expiresAfterMs / everyMs);
+    const countAdded = (historyMs: number) =>
+      Math.max(0, Math.min(maxCount, countRetained(retain, everyMs, historyMs)) - count);
 
     const runs = Math.min(
       MAX_LOOKAHEAD_RUNS,

@@ -33,9 +33,13 @@ export async function refreshDisks(
   const spaces = await measureLocalDestinations(working, spool, signal);
   const snapshotBytes = latestSnapshotSize(listed);
 
+  const previousShortageOf = ({ destination }: Space) =>
+    previous.find((disk) => disk.destination === destination)?.shortage;
   const findShortage = (space: Space) => {
-    // Only the leader adds snapshots. They never affect the spool, because local destinations stop first.
-    const isGrowing = space !== spool && state.leads_since !== undefined && snapshotBytes !== undefined;
+    // Only the leader adds snapshots. But a failover frees no space, so it must not end a warning.
+    const needsForecast = state.leads_since !== undefined || previousShortageOf(space) !== undefined;
+    // New snapshots never affect the spool, because local destinations stop first.
+    const isGrowing = space !== spool && needsForecast && snapshotBytes !== undefined;
     const added = isGrowing ? forecastGrowth(space, { destinations, listed, spaces, now }).soon : 0;
     return findComingShortage(space, snapshotBytes ?? FIRST_SNAPSHOT_BYTES, added);
   };
@@ -45,7 +49,7 @@ export async function refreshDisks(
   const measured = [spool, ...spaces].map((space): DiskState => {
     const { destination, freeBytes } = space;
     const error = space === spool && isSpoolCovered ? undefined : findShortage(space);
-    const earlier = previous.find((disk) => disk.destination === destination)?.shortage;
+    const earlier = previousShortageOf(space);
     if (error && !earlier)
       log.warn({ event: 'disk_space_low', destination, err: error }, 'running out of disk space');
     const shortage = error && toFailure(error, now, earlier);

@@ -109,6 +109,15 @@ it('says in "check" whether "retain" will fit, and only warns if it will not', a
   });
 });
 
+it('fails "check" if a snapshot like those of the Lucretius agent would not fit', async () => {
+  const { host } = await createSharedDisk(LAYOUTS['a directory']);
+  const path = await smallDisk(10_000_000);
+  await writeFile(join(path, 'raft_snapshot-1772366400000000000.snap'), Buffer.alloc(6_000_000));
+  await host.configure({ local_storage: { path } });
+  const { rows } = await host.run('check');
+  expect(rows.find(({ proof }) => proof === 'space')).toMatchObject({ result: 'FAIL' });
+});
+
 it('exports the free bytes', async () => {
   const { host } = await createSharedDisk(LAYOUTS['a directory']);
   const [port] = await freePorts('127.0.0.1', 1);

@@ -1,0 +1,60 @@
+// Tests when the daemon warns that a local destination will run out of space. Each disk has room for about 50
+// more snapshots, which is less than three days of hourly snapshots.
+
+import { expect, it } from 'vitest';
+import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
+import type { Destination } from '../../../src/cluster/cluster.ts';
+import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
+import type { Manifest } from '../../../src/snapshot/manifest.ts';
+import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { STANDBY } from '../../support/fakes/fake-vault.ts';
+import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import {
+  addSnapshot,
+  type ClusterFixture,
+  checkNow,
+  createClusterFixture,
+  destinationOf,
+} from '../../support/fixtures/cluster-fixture.ts';
+
+interface History {
+  readonly everyMs: number;
+  readonly reason: Manifest['reason'];
+}
+
+const HOURLY: History = { everyMs: HOUR_MS, reason: 'schedule' };
+
+async function createFixture({ everyMs, reason }: History, settings: Partial<Destination> = {}) {
+  const clock = new FakeClock();
+  const local = new MemoryStorage({ name: 'local', now: () => clock.now() });
+  const disk = { id: 'backups', freeBytes: 500, reserveBytes: 0 };
+  local.measureDisk = async () => disk;
+  for (let age = 1; age <= 10; age++)
+    addSnapshot(local, new Date(clock.now().getTime() - age * everyMs), { reason });
+  return { disk, fixture: await createClusterFixture([destinationOf(local, settings)], { clock }) };
+}
+
+async function hasWarning(fixture: ClusterFixture): Promise<boolean> {
+  const { disks = [] } = await checkNow(fixture);
+  return disks.some(({ destination, shortage }) => destination === 'local' && shortage);
+}
+
+it('warns until there is more space, even after a failover', async () => {
+  const { disk, fixture } = await createFixture(HOURLY);
+  expect(await hasWarning(fixture)).toBe(true);
+  fixture.vault.leaderships = [STANDBY];
+  expect(await hasWarning(fixture)).toBe(true);
+  disk.freeBytes = 1000;
+  expect(await hasWarning(fixture)).toBe(false);
+});
+
+it('does not warn if a script deletes the old snapshots in time', async () => {
+  const { fixture } = await createFixture(HOURLY, { expiresAfterMs: DAY_MS });
+  expect(await hasWarning(fixture)).toBe(false);
+});
+
+it('does not expect hourly snapshots from a timer that runs every night', async () => {
+  const retain = { ...KEEP_ALL, within_ms: 10 * DAY_MS };
+  const { fixture } = await createFixture({ everyMs: DAY_MS, reason: 'on request' }, { retain });
+  expect(await hasWarning(fixture)).toBe(false);
+});

@@ -1,16 +1,19 @@
 // A *break* is a snapshot that does not continue the history of the previous one, for example because its
 // raft index is lower. One break is normal after a bootstrap. Four within two days cause an alert.
 
+import * as v from 'valibot';
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
 import {
   describeSign,
   findBreaks,
   type HistoryBreak,
+  HistoryBreakSchema,
   hasTooManyBreaks,
 } from '../../../src/catalog/breaks.ts';
 import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
 import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
+import { exampleBreak } from './example-break.ts';
 
 const START_MS = Date.UTC(2026, 2, 1);
 
@@ -178,4 +181,13 @@ describe('a clone with the same nodes and the same schedule', () => {
     ]);
     expect(replayHistory(history).alertHour).toBeLessThan(5);
   });
+});
+
+it('keeps retention paused for a clone that an older catalog has recorded with a single break', () => {
+  const recorded = v.parse(HistoryBreakSchema, {
+    ...exampleBreak('raft_snapshot-1772366400000000000.snap'),
+    shows_clone: true,
+  });
+  const breaks = findBreaks([], [recorded], { now: new Date('2026-06-01T00:00:00Z'), isNew: () => false });
+  expect(hasTooManyBreaks(breaks)).toBe(true);
 });

@@ -86,7 +86,7 @@ export function rememberCatalog(
   // The unstored findings end when any node has stored its own check of those snapshots. They also end with an
   // acceptance. If that did not cover them, the next update finds them again.
   const isSettled =
-    catalog.deletion_accepted_at !== (remembered?.deletion_accepted_at ?? null) ||
+    (remembered && catalog.deletion_accepted_at !== remembered.deletion_accepted_at) ||
     catalog.files.some((name) => unstored && takenAt(name) && name >= unstored.latest);
   return {
     catalog,

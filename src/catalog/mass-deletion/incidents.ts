@@ -10,10 +10,10 @@ import type { MassDeletion } from './compare-counts.ts';
  * engine's earlier deletions were found. The entries must be from one destination.
  */
 export function selectRepeatedDeletions(deletions: readonly MassDeletion[]): readonly MassDeletion[] {
-  return deletions.filter(({ name, mount, found_at }) => {
-    const earlier = deletions.filter((other) => other.mount === mount && other.name < name);
-    if (found_at === undefined || earlier.length === 0) return false;
-    return earlier.every((other) => foundMs(other) < timeOfFile(name));
+  return deletions.filter((deletion) => {
+    const { name, mount } = deletion;
+    const earlier = deletions.filter((other) => other.mount === mount && foundMs(other) < foundMs(deletion));
+    return earlier.length > 0 && earlier.every((other) => foundMs(other) < timeOfFile(name));
   });
 }
 

@@ -6,7 +6,8 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
-import { newCatalog } from '../../../../src/catalog/catalog.ts';
+import { type Catalog, newCatalog } from '../../../../src/catalog/catalog.ts';
+import { initialState } from '../../../../src/cluster/state/refresh-state.ts';
 import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
 import { findProblems } from '../../../../src/monitoring/problems/problems.ts';
@@ -21,6 +22,7 @@ import {
   type ClusterFixture,
   createClusterFixture,
   destinationOf,
+  runFor,
   snapshotNamesIn,
   snapshotTimesIn,
   startLoop,
@@ -349,29 +351,64 @@ describe('the last snapshot before a mass deletion', () => {
     expect(lossesIn(fixture)).toEqual([`12:00 ${MOUNT} 100 > 3`]);
   });
 
-  it('stays and is reported while the catalog cannot be read, and is recorded afterwards', async () => {
+  /** Takes one snapshot, and adds a newer catalog with these changes, which is unreadable until the repair. */
+  async function createClusterWithArchivedCatalog(changes: Partial<Catalog> = {}) {
     const clock = new FakeClock();
     const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
     const destination = destinationOf(aws, { retain: { ...KEEP_ALL, last: 1 } });
     const fixture = await createClusterFixture([destination], { clock });
     await takeHourly(fixture, [archiveWith(100)]);
-    const [firstKey, firstCatalog] = [...aws.objects].find(([key]) => key.endsWith(catalogName(1)))!;
-    const archivedKey = firstKey.replace(catalogName(1), catalogName(2));
-    aws.objects.set(archivedKey, firstCatalog);
+
+    const first = aws.objects.get(`snaps/manifests/${catalogName(1)}`)!;
+    const archived = { ...JSON.parse(first.bytes.toString()), revision: 2, ...changes };
+    const archivedKey = `snaps/manifests/${catalogName(2)}`;
+    aws.objects.set(archivedKey, { ...first, bytes: Buffer.from(JSON.stringify(archived)) });
     const read = aws.read.bind(aws);
     aws.read = (key, signal) => {
       if (key === archivedKey) throw new SnapshotError('object_cold', 'archived');
       return read(key, signal);
     };
+    const repair = () => {
+      aws.read = read;
+    };
+    return { aws, fixture, repair };
+  }
 
+  it('stays and is reported while the catalog cannot be read, and is recorded afterwards', async () => {
+    const { aws, fixture, repair } = await createClusterWithArchivedCatalog();
     await takeHourly(fixture, [archiveWith(120), archiveWith(3), archiveWith(3)]);
     expect(snapshotTimesIn(aws)).toEqual(['2026-03-01T12:00', '2026-03-01T13:00', '2026-03-01T15:00']);
     expect(topicsOf(fixture).sort()).toEqual(['mass_deletion', 'unreadable']);
 
-    aws.read = read;
+    repair();
     await takeHourly(fixture, [archiveWith(3)]);
     expect(lossesIn(fixture)).toEqual([`13:00 ${MOUNT} 120 > 3`]);
     expect(topicsOf(fixture)).toEqual(['mass_deletion']);
+  });
+
+  it('is still reported when a new node finds an old acceptance in the repaired catalog', async () => {
+    const { fixture, repair } = await createClusterWithArchivedCatalog({
+      deletion_accepted_at: '2026-01-01T00:00:00.000Z',
+    });
+    fixture.state = initialState(fixture.cluster);
+    await takeHourly(fixture, [archiveWith(120), archiveWith(3)]);
+    repair();
+    // Retention does not run here, because it would find the deletion again.
+    await runFor(fixture, 2 * HOUR_MS);
+    expect(fixture.state.destinations[0]?.catalog?.revision).toBe(2);
+    expect(topicsOf(fixture)).toEqual(['mass_deletion']);
+  });
+
+  it('is not reported again if it is accepted right after a late repair of the catalog', async () => {
+    const { fixture, repair } = await createClusterWithArchivedCatalog();
+    await takeHourly(fixture, [archiveWith(120), ...Array(27).fill(archiveWith(3))]);
+    repair();
+    const { loop, stop } = startLoop(fixture, []);
+    await fixture.clock.advance(MINUTE_MS);
+    await loop.accept('aws', { what: 'mass-deletion', confirm: 'all' });
+    await stop();
+    await takeHourly(fixture, [archiveWith(3)]);
+    expect(topicsOf(fixture)).toEqual([]);
   });
 
   it('is found across a break, which is also reported while the catalog cannot be stored', async () => {

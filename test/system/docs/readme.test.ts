@@ -80,6 +80,12 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
 
 it('runs a hand-written configuration, and recommends a safer place for it', async () => {
   const host = await bootAndInstall();
+  await host.must('sudo touch /etc/vault.d/snapshot.env');
+  expect((await host.type('sudo vault-snapshotd init local')).stderr).toContain(
+    'snapshot.env: already exists',
+  );
+  await host.must('sudo rm /etc/vault.d/snapshot.env');
+
   await host.must(findCommands('secrets.md', 'vault policy write'));
   await writeConfiguration(host, await host.must(findCommands('secrets.md', 'vault auth enable approle')));
   await addS3Variables(host, '/etc/vault.d');

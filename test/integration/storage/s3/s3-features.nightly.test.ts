@@ -16,7 +16,7 @@ import { DAY_MS } from '../../../../src/base/units.ts';
 import { startMinio } from '../../../support/servers/storage/minio.ts';
 import { adminClient, makeBucket, type S3Server } from '../../../support/servers/storage/s3-server.ts';
 import { newBucket, s3Destination } from '../../../support/storage/buckets.ts';
-import { contentOf, KEY, keysOf, put } from '../../../support/storage/operations.ts';
+import { contentOf, KEY, keysOf, put, putInParts } from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 
 const MANIFEST = objectKey('snapshots/manifests/raft_snapshot-1700000000000000000.snap.json');
@@ -61,7 +61,7 @@ it('assumes a role and applies all options', async () => {
       },
     }),
   );
-  await put(storage, 'snapshot');
+  await putInParts(storage, 'snapshot');
   await put(storage, '{}', { key: MANIFEST, role: 'manifest' });
   await put(storage, 'snapshot', { key: ALIAS, role: 'other', replaces: true });
   expect(await textOf(storage)).toBe('snapshot');

@@ -170,7 +170,7 @@ function fingerprintOf(safeguards: readonly Safeguard[]): string {
 
 function protectedProbeOptions({ storage }: ProofContext) {
   const lockedUntil = new Date(serviceTimeMs(storage) + PROBE_LOCK_MS).toISOString();
-  return { role: 'snapshot', probe: { type: 'protected', lockedUntil } } as const;
+  return { role: 'snapshot', probe: { type: 'protected', lockedUntil }, forcesMultipart: true } as const;
 }
 
 async function storeProtectedProbe(context: ProofContext): Promise<ProtectedProbe> {

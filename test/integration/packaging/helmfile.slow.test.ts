@@ -52,7 +52,7 @@ describe('the helmfile example', () => {
     expect(await loadRenderedConfiguration(objects)).toMatchObject({
       ignored: [],
       values: { cluster: { name: cluster }, ...('drill' in release && { drill: release.drill }) },
-      destinations: [{ settings: { s3_bucket: bucket, s3_key_prefix: `vault/${cluster}/` } }],
+      destinations: [{ settings: { s3_bucket: bucket, s3_key_prefix: 'raft_snapshots/' } }],
     });
   });
 

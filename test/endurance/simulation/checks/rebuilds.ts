@@ -29,8 +29,8 @@ export class Rebuilds {
   readonly #findings: Finding[] = [];
   /** The secrets engines whose loss would be a mass deletion, by the name of the snapshot. */
   readonly #engines = new Map<string, readonly string[]>();
-  /** The nodes that have an open alert about a mass deletion. */
-  readonly #alerting = new Set<SimulatedHost>();
+  /** The names of the machines with an open alert about a mass deletion. A replaced machine can return. */
+  readonly #alerting = new Set<string>();
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster;
@@ -41,8 +41,8 @@ export class Rebuilds {
     if (event === 'problem' && !this.#isExpected(line))
       this.#cluster.violate(`${host.name} sends an alert in ordinary life: ${message}`);
     if (topic !== 'mass_deletion' || host.isWatcher) return;
-    if (event === 'problem') this.#alerting.add(host);
-    if (event === 'problem_resolved') this.#alerting.delete(host);
+    if (event === 'problem') this.#alerting.add(host.name);
+    if (event === 'problem_resolved') this.#alerting.delete(host.name);
   }
 
   /** Whether a finding explains this alert. A host takes a while to notice an acceptance. */
@@ -99,7 +99,7 @@ export class Rebuilds {
       const host = this.#hostOf(finding);
       if (acceptedMs || Date.now() - foundMs < HOUR_MS || !host?.hasRunUndisturbed(3 * STEP_MS)) continue;
       const subject = host.subjectOf(destination);
-      if (finding.mustPin && this.#alerting.size === 0)
+      if (finding.mustPin && !this.#cluster.hosts.some(({ name }) => this.#alerting.has(name)))
         this.#cluster.violate(`${subject}: no alert about the mass deletion after ${finding.mustPin}`);
 
       const { losses = [] } = catalogIn(host.objectsAt(destination)) ?? {};

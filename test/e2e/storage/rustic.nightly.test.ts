@@ -114,8 +114,10 @@ describe('a rustic repository in an archive tier', () => {
 
     const empty = await emptyVaultForTest({ nodeId: 'new' });
     await host.configure({ addr: empty.address });
-    const { problems } = await host.run('bootstrap', '--dry-run');
-    expect(problems).toMatchObject([{ code: 'object_cold', message: expect.stringContaining(latest) }]);
+    const { problems } = await host.run('bootstrap');
+    expect(problems).toMatchObject([
+      { code: 'refused', message: expect.stringContaining(`${latest}: is in an archive tier`) },
+    ]);
 
     await followFix(problems[0]!.fix, tier);
     expect(await host.run('bootstrap', '--dry-run')).toMatchObject({ code: 0, rows: [{ name: latest }] });

@@ -129,9 +129,9 @@ describe('a manifest or marker with random contents', () => {
     await fc.assert(
       fc.asyncProperty(edits, edits, edits, async (first, second, third) => {
         const aws = new MemoryStorage({ name: 'aws' });
-        const fixture = await createClusterFixture([
-          destinationOf(aws, { retain: { ...KEEP_ALL, last: 1 } }),
-        ]);
+        const destination = destinationOf(aws, { retain: { ...KEEP_ALL, last: 1 } });
+        // Without `cluster.id`, the daemon refuses a destination whose only manifest names another cluster.
+        const fixture = await createClusterFixture([destination], { id: CLUSTER_ID });
         const { clock, cluster, log } = fixture;
         const put = (key: string, text: string) =>
           aws.objects.set(key, { bytes: Buffer.from(text), modifiedAt: clock.now() });

@@ -116,6 +116,11 @@ it('may report an overdue snapshot on a host that has not loaded a longer interv
   expect(await simulate({ life: 'faulty', days: 0.25, seed: 4, events })).toEqual([]);
 });
 
+it("may report the former leader's full disk at the moment of a failover", async () => {
+  const events = ['0.5 configure 1 3 0 near', '4.87 break disk0 refuses+full 24', '5.3333 lead 2'];
+  expect(await simulate({ life: 'faulty', days: 0.3, seed: 2, events })).toEqual([]);
+});
+
 it('measures a slow mass deletion from the time when a clone was accepted', async () => {
   const events = ['2.5 intrude near', '8.4 delete pki-2 70 6', '9 accept near 0 clone'];
   expect(await simulate({ life: 'faulty', days: 1.5, seed: 1, events })).toEqual([]);

@@ -1,7 +1,7 @@
 // Checks the alerts: each must be true, follow its cause, be repeated once a day, and be resolved soon after
 // the problem is solved. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
 
-import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { SimulatedLogLine } from '../model/daemon.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import {
@@ -451,8 +451,12 @@ export class Alerts {
     return snapshots.filter(({ storedMs }) => storedMs <= beforeMs).sort((a, b) => b.takenMs - a.takenMs)[0];
   }
 
-  #subjectsOf(host: SimulatedHost, { topic, destination, message }: Alert): readonly string[] {
-    const owner = topic === 'snapshots' && !message.includes('cannot list') ? this.#cluster.leaderHost : host;
+  #subjectsOf(host: SimulatedHost, { topic, destination, message, firedMs }: Alert): readonly string[] {
+    const { leader, leaderHost } = this.#cluster;
+    // At the moment of a failover, the former leader does not know of it yet, and still reports its own disk.
+    const isDuringFailover = firedMs >= leader.sinceMs && Date.now() - leader.sinceMs < MINUTE_MS;
+    const assumedLeader = isDuringFailover && host.hostIndex === leader.formerIndex ? host : leaderHost;
+    const owner = topic === 'snapshots' && !message.includes('cannot list') ? assumedLeader : host;
     // A former leader still sees the mass deletion on its disk.
     const destinations = topic === 'mass_deletion' ? [...host.destinations, 'disk'] : host.destinations;
     return (destination ? [destination] : destinations).map((name) => owner.subjectOf(name));

@@ -137,7 +137,7 @@ export function changeLeader(cluster: SimulatedCluster, preferredIndex: number):
   );
   const hostIndex = candidates.find((candidate) => cluster.faultOf(`vault${candidate}`) !== 'sealed');
   if (hostIndex !== undefined && hostIndex !== cluster.leader.hostIndex)
-    cluster.leader = { hostIndex, sinceMs: Date.now() };
+    cluster.leader = { hostIndex, sinceMs: Date.now(), formerIndex: cluster.leader.hostIndex };
 }
 
 async function configure(

@@ -107,7 +107,7 @@ export class SimulatedCluster {
   readonly contents = new VaultContents();
   readonly shape: Shape;
   hosts: readonly SimulatedHost[] = [];
-  leader = { hostIndex: 0, sinceMs: START_MS };
+  leader: { hostIndex: number; sinceMs: number; formerIndex?: number } = { hostIndex: 0, sinceMs: START_MS };
   /** Missing snapshots by subject. */
   readonly lost = new Map<string, readonly LostSnapshot[]>();
   /** When someone last accepted a mass deletion, by subject. */

@@ -88,7 +88,7 @@ export class GuideHost {
     };
     await this.write('/etc/vault.d/snapshot.json', `${JSON.stringify(config, null, 2)}\n`);
     await this.write(
-      `/etc/systemd/system/${UNIT}.service.d/place.conf`,
+      `/etc/systemd/system/${UNIT}.service.d/destination.conf`,
       '[Service]\nReadWritePaths=/srv/vault-snapshots\n',
     );
     await this.must(`chgrp ${UNIT} /etc/vault.d/snapshot.json && chmod 0640 /etc/vault.d/snapshot.json`);

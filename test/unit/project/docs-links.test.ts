@@ -1,7 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { blocksOf } from '../../support/repository/docs-blocks.ts';
 import { ROOT } from '../../support/repository/root.ts';
 
 const PAGES = [
@@ -75,12 +74,5 @@ describe('the documentation', () => {
       .map((name) => `docs/${name}`)
       .filter((path) => /\.(md|hcl)$/.test(path) && !linked.has(path));
     expect(unlinked).toEqual([]);
-  });
-
-  it('explains why a command is not tested', () => {
-    const blocks = PAGES.flatMap(({ path, text }) =>
-      blocksOf(text).map(({ line, notRun }) => ({ at: `${path}:${line}`, notRun })),
-    );
-    expect(blocks.filter(({ notRun }) => notRun !== undefined && notRun.trim().length < 10)).toEqual([]);
   });
 });

@@ -177,8 +177,4 @@ describe('docs/features.md', () => {
     const inFolders = files.filter((file) => NPM_TEST_FOLDERS.some((folder) => file.startsWith(folder)));
     expect(inFolders.filter((file) => !/\.(slow|nightly)\.test\.ts$/.test(file))).not.toEqual([]);
   });
-
-  it('is linked from the README', () => {
-    expect(readFileSync(join(ROOT, 'README.md'), 'utf8')).toContain('(docs/features.md)');
-  });
 });

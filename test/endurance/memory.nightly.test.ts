@@ -17,7 +17,8 @@ const LARGE_BYTES = 1_000 * MB;
  * difference would be at least 64 MB.
  */
 const MAX_GROWTH_BYTES = 35 * MB;
-const TIMEOUT_MS = 15 * 60_000;
+/** On Vault, the test takes about four minutes. On a busy machine, it can take ten times as long. */
+const TIMEOUT_MS = 40 * 60_000;
 
 describe('the memory usage of a run', () => {
   let vault: VaultNode;

@@ -74,7 +74,7 @@ export class Daemon {
   /** Runs a command as an operator on this node, and shows it like a terminal would. */
   async runCommand(args: readonly string[], configFile = this.configFile): Promise<void> {
     console.log(`${this.name}$ vault-snapshotd ${args.join(' ')}`);
-    const env = { VAULT_TOKEN: this.node.rootToken };
+    const env = { VAULT_TOKEN: this.node.adminToken };
     const child = this.#spawn([...args, '--config', configFile], ['ignore', 'inherit', 'inherit'], env);
     const [code] = await once(child, 'close');
     if (code !== 0) throw new Error(`vault-snapshotd ${args[0]} exited with ${code}`);

@@ -2,6 +2,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Authority } from '../../support/helpers/certificates.ts';
+import { setUpForProduction } from '../../support/servers/vault/production.ts';
 import { removeVault, startEmptyVault, startVault } from '../../support/servers/vault/vault.ts';
 import { createToken } from '../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
@@ -45,6 +46,7 @@ export async function startAutoUnsealed(extraConfig = ''): Promise<AutoUnsealed>
     'the source to serve',
     async () => (await source.request('GET', 'sys/health')).status === 200,
   );
+  await setUpForProduction(source);
   return {
     kms,
     source,

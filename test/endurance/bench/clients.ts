@@ -148,7 +148,7 @@ ${variants.map(({ name, rounds }) => renderRow(name, rounds)).join('\n')}
 }
 
 const scratch = await mkdtemp(join(tmpdir(), 'clients-'));
-const vault = await startVault({ binary: await serverBinary(VAULT) });
+const vault = await startVault({ isBare: true, binary: await serverBinary(VAULT) });
 try {
   await fillVault(vault, MEGABYTES * 1e6, 'clients');
   await vault.write('clients/read', { value: 'old' });

@@ -163,7 +163,7 @@ async function timeWaitOfRun({ nsenter, tls }: Bench, { destination }: Service):
   const directory = await mkdtemp(join(dirname(tls.caFile), 'run-'));
   // A Unix socket can be reached from both ends of the link, without any delay.
   const socket = join(directory, 'vault.sock');
-  const vault = await startVault({ extraConfig: `listener "unix" { address = "${socket}" }` });
+  const vault = await startVault({ isBare: true, extraConfig: `listener "unix" { address = "${socket}" }` });
   try {
     const { roleId: role_id, secretId: secret_id } = await appRole(vault);
     const settings = { addr: `unix://${socket}`, role_id, secret_id, spool_path: directory, retain: 1 };

@@ -29,7 +29,7 @@ async function forward(address: string): Promise<string> {
 }
 
 const scratch = await mkdtemp(join(tmpdir(), 'fleet-'));
-const vault = await startVault();
+const vault = await startVault({ isBare: true });
 try {
   const { roleId: role_id, secretId: secret_id } = await appRole(vault);
   const names = Array.from({ length: CLUSTERS }, (_, index) => `cluster-${index}`);

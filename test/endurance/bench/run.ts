@@ -179,7 +179,10 @@ async function createVariants(full: VaultNode, empty: VaultNode, programs: reado
 }
 
 async function compare(title: string, binary: string, programs: readonly Program[]): Promise<string> {
-  const [full, empty] = await Promise.all([startVault({ binary }), startVault({ binary })]);
+  const [full, empty] = await Promise.all([
+    startVault({ binary, isBare: true }),
+    startVault({ binary, isBare: true }),
+  ]);
   try {
     await fillVault(full, Number(options.megabytes) * 1e6);
     const variants = await createVariants(full, empty, programs);

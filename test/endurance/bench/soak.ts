@@ -104,7 +104,7 @@ async function sampleOf(pid: number, heapFile: string): Promise<Sample> {
 }
 
 const scratch = await mkdtemp(join(tmpdir(), 'soak-'));
-const [vault, minio] = await Promise.all([startVault(), startMinio()]);
+const [vault, minio] = await Promise.all([startVault({ isBare: true }), startMinio()]);
 try {
   await makeBucket(minio, BUCKET);
   const { roleId, secretId } = await appRole(vault, { settings: { token_ttl: '2m', token_max_ttl: '7m' } });

@@ -56,7 +56,7 @@ export class RealCluster implements Actions {
 
   /** Unlike `RecoveryFixture.call`, this does not look for leftover processes, which is expensive. */
   async call(argv: readonly string[]): Promise<RecoveryOutput> {
-    const env = { VAULT_TOKEN: this.#node.rootToken };
+    const env = { VAULT_TOKEN: this.#node.adminToken };
     const host = new FakeHost({ argv, env, homeDirectory: this.#directory, logger: this.#pathOf('logger') });
     const code = await run(host);
     return { rows: [], problems: [], ...JSON.parse(host.stdout || '{}'), code, stderr: host.stderr };
@@ -166,7 +166,7 @@ export class RealCluster implements Actions {
   async #configure(): Promise<void> {
     const daemonSettings = {
       addr: this.#node.address,
-      token: this.#node.rootToken,
+      token: this.#node.daemonToken,
       spool_path: this.#pathOf('state'),
       local_storage: this.#destinations.map((path, number) => ({ name: `disk-${number}`, path })),
     };

@@ -2,6 +2,7 @@
 
 import { OPENBAO, serverBinary, TESTED_SERVER, VAULT } from '../install/binaries.ts';
 import { MOTO_REGION } from '../storage/moto.ts';
+import { setUpForProduction } from './production.ts';
 import { removeVault, startEmptyVault, type VaultOptions } from './vault.ts';
 import type { VaultNode } from './vault-node.ts';
 
@@ -37,6 +38,7 @@ export async function startAwsKmsVault(stanza: string, options: VaultOptions = {
   const node = await startEmptyAwsKmsVault(stanza, options);
   try {
     await node.initWithKms(3, 2);
+    if (!options.isBare) await setUpForProduction(node);
     return node;
   } catch (error) {
     await removeVault(node);

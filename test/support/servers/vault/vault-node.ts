@@ -47,6 +47,8 @@ export class VaultNode {
   rootToken = '';
   keys: readonly string[] = [];
   threshold = 0;
+  /** The tokens that `setUpForProduction` has created. */
+  limitedTokens: { readonly admin: string; readonly daemon: string } | undefined;
   #child: ServerChild | undefined;
 
   constructor(settings: VaultNodeSettings) {
@@ -54,6 +56,16 @@ export class VaultNode {
     this.address = `${settings.tls === undefined ? 'http' : 'https'}://${settings.ip}:${settings.port}`;
     this.clusterAddress = `https://${settings.ip}:${settings.clusterPort}`;
     this.logFile = join(settings.dir, 'vault.log');
+  }
+
+  /** The token of an operator. On a bare server, this is the root token. */
+  get adminToken(): string {
+    return this.limitedTokens?.admin ?? this.rootToken;
+  }
+
+  /** The token of the daemon. On a bare server, this is the root token. */
+  get daemonToken(): string {
+    return this.limitedTokens?.daemon ?? this.rootToken;
   }
 
   get pid(): number {
@@ -104,9 +116,10 @@ export class VaultNode {
     await this.until(`${this.settings.nodeId} to serve`, () => this.#isServing());
   }
 
-  /** Copies the keys and the root token of another node. */
+  /** Copies the keys and the tokens of another node. */
   adopt(source: VaultNode): void {
     this.rootToken = source.rootToken;
+    this.limitedTokens = source.limitedTokens;
     this.keys = source.keys;
     this.threshold = source.threshold;
   }

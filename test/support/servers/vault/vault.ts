@@ -1,7 +1,8 @@
 // This folder runs real Vault or OpenBao servers for tests. This file starts and removes a single node, and
 // vault-for-test.ts does so for the current test. vault-node.ts controls the process and sends requests,
-// cluster.ts joins several nodes, vault-data.ts creates roles, tokens and data, aws-kms.ts starts nodes that
-// AWS KMS unseals, and plugin-server.ts adds our restic plugin.
+// production.ts adds the usual settings of a production cluster, cluster.ts joins several nodes, vault-data.ts
+// creates roles, tokens and data, aws-kms.ts starts nodes that AWS KMS unseals, and plugin-server.ts adds our
+// restic plugin.
 
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -9,6 +10,7 @@ import { join } from 'node:path';
 import type { ServerTls } from '../../helpers/certificates.ts';
 import { freePorts } from '../../helpers/ports.ts';
 import { serverBinary, TESTED_SERVER } from '../install/binaries.ts';
+import { prepareAuditLog, setUpForProduction } from './production.ts';
 import { VaultNode } from './vault-node.ts';
 
 /**
@@ -20,6 +22,8 @@ import { VaultNode } from './vault-node.ts';
 const ONE_FIFTH = (2n ** 58n + 1n) / 5n;
 
 export interface VaultOptions {
+  /** A bare server has no audit device, no quota, and no token but root. */
+  readonly isBare?: boolean;
   /** The loopback address of the node. The default is 127.0.0.1. */
   readonly ip?: string;
   readonly port?: number;
@@ -55,7 +59,7 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     performanceMultiplier,
     hasAutopilot = false,
     autopilotUpdateInterval,
-    extraConfig,
+    extraConfig = '',
     listener,
   } = options;
   const env = {
@@ -63,6 +67,7 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     ...options.env,
   };
   const binary = options.binary ?? (await serverBinary(TESTED_SERVER));
+  const auditConfig = options.isBare ? '' : await prepareAuditLog(binary);
   const [freePort = 0, clusterPort = 0] = await freePorts(ip, 2);
   const dir = await mkdtemp(join(options.parentDirectory ?? tmpdir(), 'vault-'));
   const node = new VaultNode({
@@ -75,7 +80,7 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     tls,
     performanceMultiplier,
     autopilotUpdateInterval,
-    extraConfig,
+    extraConfig: `${auditConfig}\n${extraConfig}`,
     listener,
     env,
   });
@@ -93,6 +98,7 @@ export async function startVault(options: VaultOptions = {}): Promise<VaultNode>
     const { shares = 1, threshold = shares } = options;
     await node.init(shares, threshold);
     await node.unseal();
+    if (!options.isBare) await setUpForProduction(node);
     return node;
   } catch (error) {
     await node.kill();

@@ -99,8 +99,8 @@ it('names the interim leader, instead of recovering an outdated value', async ()
 });
 
 it('names the node that was the leader while a recovery saved the current state on this host', async () => {
-  const firstHost = await createHost('vault-1', 'app/saved-canary');
-  const thirdHost = await createHost('vault-3', 'app/saved-canary');
+  const firstHost = await createHost('vault-1', 'app/canary-saved');
+  const thirdHost = await createHost('vault-3', 'app/canary-saved');
   await write('sys/mounts/saved', { type: 'kv' });
   await write('saved/db', { password: 'old' });
   await write('app/saved', { password: 'old' });
@@ -122,7 +122,7 @@ it('names the node that was the leader while a recovery saved the current state 
 });
 
 it('sees no gap after a snapshot that a recovery has saved, if no other node has taken one since', async () => {
-  const host = await createHost('vault-1', 'app/no-gap-canary');
+  const host = await createHost('vault-1', 'app/canary-no-gap');
   await write('sys/mounts/no-gap', { type: 'kv' });
   await write('no-gap/db', { password: 'old' });
   await write('app/no-gap', { password: 'old' });

@@ -13,8 +13,9 @@ export async function downloadNpmArchive(
   name: string,
   integrity: string,
   directory: string,
+  env = process.env,
 ): Promise<string> {
-  const { stdout } = await run('npm', ['pack', name, '--silent', '--pack-destination', directory]);
+  const { stdout } = await run('npm', ['pack', name, '--silent', '--pack-destination', directory], { env });
   const archive = join(directory, stdout.trim());
   const hash = createHash('sha512').update(await readFile(archive));
   if (`sha512-${hash.digest('base64')}` !== integrity) throw new Error(`${name}: wrong checksum`);

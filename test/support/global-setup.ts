@@ -3,11 +3,12 @@
 import { rmSync } from 'node:fs';
 import { chmod, mkdtemp } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
+import { hideCallersVariables } from './helpers/environment.ts';
 import { offerSharedServers } from './servers/shared-servers.ts';
 
 /** Prepares a run, and returns the function that stops its servers. */
 export async function setup(): Promise<() => Promise<void>> {
-  hideCloudCredentials();
+  hideCallersVariables();
   process.env.TMPDIR = await createTemporaryDirectory();
   // Without this, each child process that imports from src/ would strip the types of all those files again.
   process.env.NODE_COMPILE_CACHE = `${process.env.TMPDIR}/compile-cache`;
@@ -42,12 +43,4 @@ function remove(directory: string): void {
     // An interrupted test can leave a mount behind, or a process that still writes.
     console.warn(`cannot remove ${directory}: ${error}`);
   }
-}
-
-/** Keeps your own cloud credentials from the SDKs, which look for them when a command runs in a worker. */
-function hideCloudCredentials(): void {
-  for (const name of Object.keys(process.env))
-    if (/^(AWS|AZURE|GOOGLE)_/.test(name)) delete process.env[name];
-  process.env.AWS_CONFIG_FILE = '/nonexistent';
-  process.env.AWS_SHARED_CREDENTIALS_FILE = '/nonexistent';
 }

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { GetObjectLockConfigurationCommand } from '@aws-sdk/client-s3';
 import { beforeAll, describe, expect, it } from 'vitest';
+import { downloadEnv } from '../../support/helpers/environment.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { sha256Hex } from '../../support/helpers/sha256.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
@@ -42,7 +43,8 @@ describe('the OpenTofu example', () => {
     installDirectory = join(cacheDirectory(), 'servers', `opentofu-${version}`);
     await createOnce(installDirectory, async (partialDirectory) => {
       const channelArgs = ['--override-channels', '--channel', 'conda-forge', '--no-deps'];
-      await run('micromamba', ['create', '--yes', '--prefix', partialDirectory, ...channelArgs, ...PACKAGES]);
+      const args = ['create', '--yes', '--prefix', partialDirectory, ...channelArgs, ...PACKAGES];
+      await run('micromamba', args, { env: downloadEnv() });
       const plugins = join(partialDirectory, 'plugins');
       // OpenTofu expects the same providers under the name of its own registry.
       await rename(join(plugins, 'registry.terraform.io'), join(plugins, 'registry.opentofu.org'));

@@ -1,4 +1,4 @@
-// Tests the servers and the temporary directory that belong to a whole run. Each test starts a run of its own,
+// Tests the servers, the variables and the temporary directory of a whole run. Each test starts a run of its own,
 // which consists of the global setup and a script.
 
 import { spawn } from 'node:child_process';
@@ -64,4 +64,28 @@ it('tells a test why a server did not start', async () => {
   });
 
   expect((await run.ended).stderr).toMatch(/fake-gcs did not start: .*fake-gcs-server/);
+});
+
+it("hides the caller's Vault, cloud and proxy variables, but gives the proxy to package managers", async () => {
+  const hidden = {
+    VAULT_ADDR: 'https://vault.example.com',
+    VAULT_SNAPSHOTD_RETAIN: '1',
+    BAO_TOKEN: 'real',
+    AWS_PROFILE: 'production',
+    GCE_METADATA_HOST: 'metadata.example.com',
+    METADATA_SERVER_DETECTION: 'none',
+    https_proxy: 'http://proxy.example.com',
+  };
+  const { run } = await startRun(
+    `const { downloadEnv } = await import('${SUPPORT}/helpers/environment.ts');
+console.log(JSON.stringify({ tests: process.env, downloads: downloadEnv() }));
+await tearDown();`,
+    { ...hidden, VAULT_SNAPSHOTD_TEST_SEED: '7' },
+  );
+
+  const { tests, downloads } = JSON.parse((await run.ended).stdout);
+
+  expect(Object.keys(hidden).filter((name) => name in tests)).toEqual([]);
+  expect(tests.VAULT_SNAPSHOTD_TEST_SEED).toBe('7');
+  expect(downloads.https_proxy).toBe('http://proxy.example.com');
 });

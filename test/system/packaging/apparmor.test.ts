@@ -3,6 +3,7 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
+import { downloadEnv } from '../../support/helpers/environment.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import { systemdRoot } from '../../support/servers/hosts/systemd-root.ts';
@@ -29,8 +30,8 @@ async function installParser(): Promise<(...args: readonly string[]) => Promise<
       'Dir::Cache': join(partial, 'cache'),
       'APT::Sandbox::User': 'root',
     }).flatMap(([name, value]) => ['-o', `${name}=${value}`]);
-    await run('apt-get', [...options, 'update'], { cwd: partial });
-    await run('apt-get', [...options, 'download', 'apparmor', 'libc6'], { cwd: partial });
+    await run('apt-get', [...options, 'update'], { cwd: partial, env: downloadEnv() });
+    await run('apt-get', [...options, 'download', 'apparmor', 'libc6'], { cwd: partial, env: downloadEnv() });
     const unpack = 'for deb in *.deb; do dpkg-deb -x "$deb" root; done; rm -r lists cache';
     await run('sh', ['-ec', unpack], { cwd: partial });
   });

@@ -2,6 +2,7 @@ import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { makeSystemPackages } from '../../../scripts/package/system-packages.ts';
+import { downloadEnv } from '../../support/helpers/environment.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import type { BootedSystemd } from '../../support/servers/hosts/booted-systemd.ts';
 
@@ -32,6 +33,6 @@ export async function makeSmallPackages(output: string, program: string): Promis
     architecture: process.arch,
     licenses: join(ROOT, 'LICENSE'),
   };
-  await makeSystemPackages({ ...contents, executable }, output);
+  await makeSystemPackages({ ...contents, executable }, output, downloadEnv());
   await rm(scratch, { recursive: true });
 }

@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { downloadEnv } from '../../helpers/environment.ts';
 import { cacheDirectory, createOnce } from '../install/cache.ts';
 
 const SUITE = 'bookworm';
@@ -22,7 +23,7 @@ export async function minimalRoot(): Promise<string> {
 async function debianRoot(packages: readonly string[]): Promise<string> {
   const root = join(cacheDirectory(), [SUITE, process.arch, ...packages].join('-'));
   await createOnce(root, async (partial) => {
-    const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin:/sbin` };
+    const env = { ...downloadEnv(), PATH: `${process.env.PATH}:/usr/sbin:/sbin` };
     const include = packages.length > 0 ? [`--include=${packages.join(',')}`] : [];
     await promisify(execFile)('debootstrap', ['--variant=minbase', ...include, SUITE, partial], {
       env,

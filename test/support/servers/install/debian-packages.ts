@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process';
 import { mkdir, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { downloadEnv } from '../../helpers/environment.ts';
 
 const run = promisify(execFile);
 
@@ -32,7 +33,7 @@ export async function downloadDebianPackages(
     'Acquire::IndexTargets::deb::DEP-11::DefaultEnabled': 'false',
   };
   const options = Object.entries(settings).flatMap(([name, value]) => ['-o', `${name}=${value}`]);
-  await run('apt-get', [...options, 'update'], { cwd: archives });
-  await run('apt-get', [...options, 'download', ...names], { cwd: archives });
+  await run('apt-get', [...options, 'update'], { cwd: archives, env: downloadEnv() });
+  await run('apt-get', [...options, 'download', ...names], { cwd: archives, env: downloadEnv() });
   return (await readdir(archives)).sort().map((name) => join(archives, name));
 }

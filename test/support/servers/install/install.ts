@@ -2,6 +2,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { downloadEnv } from '../../helpers/environment.ts';
 import {
   findServer,
   installDirectory,
@@ -97,7 +98,7 @@ async function run(
 ): Promise<void> {
   const child = spawn(command, args, {
     signal,
-    env: { ...process.env, ...env },
+    env: { ...downloadEnv(), ...env },
     stdio: ['ignore', 'ignore', 'pipe'],
   });
   let errors = '';

@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
+import { downloadEnv } from '../../helpers/environment.ts';
 import { cacheDirectory, createOnce } from './cache.ts';
 
 const run = promisify(execFile);
@@ -23,6 +24,7 @@ async function download(version: string): Promise<string> {
     const flags = ['--ignore-scripts', '--no-save', '--no-audit', '--no-fund'];
     await run('npm', ['install', '--prefix', partial, ...flags, `${platform}@${version}`], {
       cwd: dirname(partial),
+      env: downloadEnv(),
     });
   });
   return join(directory, 'node_modules', platform, 'bin/node');

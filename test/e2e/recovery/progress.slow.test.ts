@@ -61,7 +61,7 @@ it('shows each slow step of a restore', async () => {
   await fixture.take();
   const host: FakeHost = new FakeHost({
     argv: ['restore', '--config', fixture.config, '--confirm', await clusterNameOf(node)],
-    env: { VAULT_TOKEN: node.rootToken },
+    env: { VAULT_TOKEN: node.adminToken },
     homeDirectory: fixture.directory,
     isStderrTerminal: true,
   });

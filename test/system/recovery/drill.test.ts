@@ -146,7 +146,7 @@ it('accepts the lower raft index after a bootstrap with an old snapshot', async 
   const last = await oldHost.take();
 
   const local_storage = { path: oldHost.destination, retain: 3 };
-  Object.assign(server, { keys: old.keys, rootToken: old.rootToken });
+  server.adopt(old);
   const fixture = await createRecoveryFixture(server, { local_storage });
   const args = ['bootstrap', '--json', '--config', fixture.config];
   const restored = await fixture.call([...args, '--before', before]);

@@ -44,7 +44,7 @@ async function takeSnapshot(value: string): Promise<string> {
   await source.write('app/secret', { value });
   const config = join(directory, 'snapshot.json');
   const local_storage = { path: join(directory, 'snapshots') };
-  const settings = { addr: source.address, token: source.rootToken, spool_path: directory, local_storage };
+  const settings = { addr: source.address, token: source.daemonToken, spool_path: directory, local_storage };
   await writeFile(config, JSON.stringify(settings), { mode: 0o600 });
   const { stdout } = await runInProcess(['--once', '--json', '--config', config]);
   return JSON.parse(stdout).rows[0].name;

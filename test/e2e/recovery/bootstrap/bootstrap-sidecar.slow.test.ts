@@ -91,7 +91,7 @@ async function takeSnapshot(): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'snap-'));
   const config = join(directory, 'snapshot.json');
   const buckets = BUCKETS.map((name) => ({ name, ...bucketSettings(s3, name) }));
-  const { address: addr, rootToken: token } = lost.source;
+  const { address: addr, daemonToken: token } = lost.source;
   const settings = { addr, token, spool_path: directory, aws_storage: buckets };
   await writeFile(config, JSON.stringify(settings), { mode: 0o600 });
   const host = new FakeHost({ argv: ['--once', '--json', '--config', config] });

@@ -62,7 +62,7 @@ it('records a scheduled drill at the destination, even if there is no configurat
   const directory = await SnapshotDirectory.create();
   const env = {
     VAULT_SNAPSHOTD_ADDR: vault.address,
-    VAULT_SNAPSHOTD_TOKEN: vault.rootToken,
+    VAULT_SNAPSHOTD_TOKEN: vault.daemonToken,
     VAULT_SNAPSHOTD_SPOOL_PATH: await scratchDirectory(),
     VAULT_SNAPSHOTD_LOCAL_STORAGE_PATH: directory.path,
     VAULT_SNAPSHOTD_DRILL_SERVER: await serverBinary(TESTED_SERVER),

@@ -53,7 +53,7 @@ describe('shell', () => {
     const name = await fixture.take();
     const args = ['recover', 'secret/first', '--dry-run', '--config', fixture.config];
     const PATH = `${join(fixture.directory, 'bin')}:/usr/bin:/bin`;
-    const env = { PATH, USER: 'mallory', HOME: fixture.directory, VAULT_TOKEN: node.rootToken };
+    const env = { PATH, USER: 'mallory', HOME: fixture.directory, VAULT_TOKEN: node.adminToken };
     const { stderr } = await promisify(execFile)(BUNDLE_COMMAND[0], [BUNDLE_COMMAND[1], ...args], { env });
     expect(stderr).toContain(`${userInfo().username} reads secret/first from ${name}\n`);
   });

@@ -134,7 +134,7 @@ itConcurrent('shows how to check the result if it is interrupted during the uplo
   const [program, ...programArgs] = BUNDLE_COMMAND;
   const args = [...programArgs, 'restore', '--json', '--config', fixture.config, '--confirm', clusterName];
   const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: fixture.directory };
-  const child = spawn(program, args, { env: { ...env, VAULT_TOKEN: node.rootToken } });
+  const child = spawn(program, args, { env: { ...env, VAULT_TOKEN: node.adminToken } });
   void gate.holdResponseAfter(2 * MB).then(() => child.kill('SIGINT'));
   const { problems } = JSON.parse(await text(child.stdout));
   const [, lookup = ''] = /run "\w+ (token lookup -accessor \S+)"/.exec(problems[0].fix) ?? [];

@@ -205,12 +205,12 @@ const MISTAKES: Readonly<
   'uses the URL and the token of the other cluster': async ({ fixture, name }, { node }) => {
     const config = join(fixture.directory, 'other-address.json');
     await writeFile(config, JSON.stringify({ base: fixture.config, addr: node.address }), { mode: 0o600 });
-    return { args: ['--config', config], env: { VAULT_TOKEN: node.rootToken }, error: name };
+    return { args: ['--config', config], env: { VAULT_TOKEN: node.adminToken }, error: name };
   },
 
   'uses the token of the other cluster': async (_, { node }) => ({
     args: [],
-    env: { VAULT_TOKEN: node.rootToken },
+    env: { VAULT_TOKEN: node.adminToken },
     error: 'your token is invalid',
   }),
 };

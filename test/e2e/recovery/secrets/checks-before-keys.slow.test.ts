@@ -40,7 +40,7 @@ async function prepareHost(settings = {}, source = node) {
 function startInTerminal(
   fixture: RecoveryFixture,
   [command = '', ...args]: readonly string[],
-  token = node.rootToken,
+  token = node.adminToken,
 ): Terminal {
   const PATH = `${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`;
   const argv = [...BUNDLE_COMMAND, command, '--config', fixture.config, '--keys', '-', ...args];
@@ -94,7 +94,7 @@ describe('restore', () => {
     const terminal = startInTerminal(
       await prepareHost({}, source),
       ['restore', '--dry-run'],
-      source.rootToken,
+      source.adminToken,
     );
     await expectExitBeforeKeys(terminal, 'this was a dry run', 0);
   });
@@ -105,7 +105,7 @@ describe('restore', () => {
     await cluster.write('app/secret', { value: 'old' });
     const fixture = await prepareHost({}, cluster);
     await cluster.write('app/secret', { value: 'new' });
-    const terminal = startInTerminal(fixture, ['restore'], cluster.rootToken);
+    const terminal = startInTerminal(fixture, ['restore'], cluster.adminToken);
     await terminal.until('Type the cluster name');
     terminal.type(`${await clusterNameOf(cluster)}\r`);
     await typeKeys(terminal, cluster);

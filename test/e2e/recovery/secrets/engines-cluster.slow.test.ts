@@ -18,7 +18,7 @@ it('stops a recovery if the leader changes, and then recovers the engine on all 
     if (exchange.path.endsWith('/reload/backend')) await cluster.stepDown();
     await passThrough(exchange);
   });
-  const fixture = await createRecoveryFixture(firstLeader, { addr: proxy.address });
+  const fixture = await createRecoveryFixture(firstLeader, { addr: proxy.address }, { isOperatorRoot: true });
   await fixture.take();
   await firstLeader.request('DELETE', 'sys/mounts/ssh', undefined, rootToken);
   const clusterName = await clusterNameOf(firstLeader);
@@ -42,7 +42,7 @@ it('recovers an engine right after a step-down, if only the standbys have sys/ra
   const firstLeader = await cluster.leader();
   await firstLeader.write('sys/mounts/ssh', { type: 'ssh' });
   await firstLeader.write('ssh/roles/dev', { key_type: 'otp', default_user: 'ada' });
-  const fixture = await createRecoveryFixture(firstLeader);
+  const fixture = await createRecoveryFixture(firstLeader, {}, { isOperatorRoot: true });
   await fixture.take();
   await firstLeader.request('DELETE', 'sys/mounts/ssh', undefined, cluster.rootToken);
   for (const standby of await cluster.followers()) {

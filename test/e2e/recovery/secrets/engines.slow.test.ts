@@ -106,7 +106,7 @@ describe('recover', () => {
   });
 
   it('recovers other engines and auth methods with everything in them', async () => {
-    const fixture = await createRecoveryFixture(node);
+    const fixture = await createRecoveryFixture(node, {}, { isOperatorRoot: true });
     await enable('sys/mounts/pki', 'pki', { config: { max_lease_ttl: '9000h' } });
     await enable('sys/mounts/ssh', 'ssh', { seal_wrap: true });
     await enable('sys/auth/roles', 'approle');
@@ -212,7 +212,7 @@ describe('recover', () => {
   });
 
   it('refuses damaged records, because the engine fails in an isolated server', async () => {
-    const fixture = await createRecoveryFixture(node);
+    const fixture = await createRecoveryFixture(node, {}, { isOperatorRoot: true });
     await enable('sys/mounts/broken', 'ssh');
     const { uuid } = (await request('GET', 'sys/mounts/broken')).data;
     await node.write(`sys/raw/logical/${uuid}/roles/dev`, { value: btoa('{"key_type":"ca"}') });
@@ -247,7 +247,7 @@ describe('recover', () => {
   it('recovers an auth method in a namespace, even if the namespace was created again', async () => {
     // Vault's community edition has no namespaces.
     if (TESTED_SERVER !== OPENBAO) return;
-    const fixture = await createRecoveryFixture(node);
+    const fixture = await createRecoveryFixture(node, {}, { isOperatorRoot: true });
     await node.write('sys/namespaces/team');
     await enable('team/sys/auth/people', 'userpass');
     await node.write('team/auth/people/users/ada', { password: 'of ada' });
@@ -270,7 +270,7 @@ describe('recover', () => {
         rawWriteBlocked.resolve();
       else await passThrough(exchange);
     });
-    const fixture = await createRecoveryFixture(node, { addr: proxy.address });
+    const fixture = await createRecoveryFixture(node, { addr: proxy.address }, { isOperatorRoot: true });
     await enable('sys/mounts/totp', 'totp');
     for (const name of ['ada', 'zoe']) {
       const key = { generate: true, issuer: 'us', account_name: name };
@@ -299,7 +299,7 @@ describe('recover', () => {
   });
 
   it('recovers an engine from before a rekey and a rotation, with the old keys', async () => {
-    const fixture = await createRecoveryFixture(node);
+    const fixture = await createRecoveryFixture(node, {}, { isOperatorRoot: true });
     await enable('sys/auth/former', 'userpass');
     await node.write('auth/former/users/ada', { password: 'of ada' });
     await fixture.take();
@@ -313,7 +313,7 @@ describe('recover', () => {
 
   it('changes nothing if it needs sys/raw and the leader has disabled that endpoint', async () => {
     const otherNode = await vaultForTest();
-    const fixture = await createRecoveryFixture(otherNode);
+    const fixture = await createRecoveryFixture(otherNode, {}, { isOperatorRoot: true });
     await otherNode.write('sys/mounts/ssh', { type: 'ssh' });
     await fixture.take();
     await otherNode.request('DELETE', 'sys/mounts/ssh', undefined, otherNode.rootToken);

@@ -62,7 +62,7 @@ it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or 
   expect(await secretOf(source)).toBe('first');
 
   const recoverWithTypedKeys = async (...args: readonly string[]) => {
-    const env = { PATH: `${fixture.directory}/bin:/usr/sbin:/usr/bin:/bin`, VAULT_TOKEN: source.rootToken };
+    const env = { PATH: `${fixture.directory}/bin:/usr/sbin:/usr/bin:/bin`, VAULT_TOKEN: source.adminToken };
     const command = ['recover', 'app/secret', '--yes', '--config', fixture.config, ...args, '--keys', '-'];
     await deleteSecret();
     const terminal = new Terminal([...BUNDLE_COMMAND, ...command], { ...env, HOME: fixture.directory });
@@ -78,7 +78,8 @@ it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or 
 
   const recoverEngine = async (...args: readonly string[]) => {
     await source.request('DELETE', 'sys/mounts/ssh', undefined, source.rootToken);
-    const done = await call('recover', 'ssh/', '--confirm', clusterName, ...args);
+    const command = ['recover', 'ssh/', '--confirm', clusterName, '--json', '--config', fixture.config];
+    const done = await fixture.call([...command, ...args], { VAULT_TOKEN: source.rootToken });
     expect(done, done.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
     expect((await source.request('GET', 'ssh/roles/dev', undefined, source.rootToken)).status).toBe(200);
   };

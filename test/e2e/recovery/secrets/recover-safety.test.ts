@@ -379,7 +379,7 @@ describe('on a terminal', () => {
   function startInTerminal(
     fixture: RecoveryFixture,
     args: readonly string[],
-    VAULT_TOKEN = node.rootToken,
+    VAULT_TOKEN = node.adminToken,
     wrapper: readonly string[] = [],
   ): Terminal {
     const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: fixture.directory, VAULT_TOKEN };
@@ -533,7 +533,7 @@ describe('on a terminal', () => {
       args: readonly string[],
       dialog: readonly (readonly [string, string | undefined])[],
     ) => {
-      const terminal = startInTerminal(fixture, args, otherNode.rootToken);
+      const terminal = startInTerminal(fixture, args, otherNode.adminToken);
       for (const [question, answer] of dialog) {
         await terminal.until(question);
         terminal.type(`${answer}\r`);

@@ -28,6 +28,8 @@ export interface VaultNodeSettings {
   readonly storage?: string | undefined;
   /** HCL that is added to the `listener` block. */
   readonly listener?: string | undefined;
+  /** HCL that declares audit devices. Only OpenBao supports it. */
+  readonly auditConfig?: string | undefined;
   /** HCL that is appended to the configuration. */
   readonly extraConfig?: string | undefined;
   /** Additional environment variables. */
@@ -235,6 +237,7 @@ export class VaultNode {
       performanceMultiplier = 1,
       autopilotUpdateInterval = '1s',
       storage = '',
+      auditConfig = '',
       extraConfig = '',
     } = this.settings;
     const listener = [`address = "${ip}:${port}"`, `cluster_address = "${ip}:${clusterPort}"`];
@@ -263,6 +266,7 @@ storage "raft" {
 listener "tcp" {
   ${listener.join('\n  ')}
 }
+${auditConfig}
 ${extraConfig}
 `;
   }

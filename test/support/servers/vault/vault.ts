@@ -59,7 +59,7 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     performanceMultiplier,
     hasAutopilot = false,
     autopilotUpdateInterval,
-    extraConfig = '',
+    extraConfig,
     listener,
   } = options;
   const env = {
@@ -80,7 +80,8 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     tls,
     performanceMultiplier,
     autopilotUpdateInterval,
-    extraConfig: `${auditConfig}\n${extraConfig}`,
+    auditConfig,
+    extraConfig,
     listener,
     env,
   });

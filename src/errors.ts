@@ -182,6 +182,11 @@ const MEANINGS = {
     exitCode: 1,
     advice: "check the server's log to see whether the snapshot was applied, before you try again",
   },
+  audit_failed: {
+    exitCode: 1,
+    advice:
+      "check the server's log, and make one of the cluster's audit devices work there. Then run this again",
+  },
   // The data in a snapshot or a restored server is not accessible, because unseal keys, the KMS or a login
   // are missing.
   not_opened: {

@@ -33,6 +33,9 @@ const UPLOAD_IDLE_TIMEOUT_MS = 10 * MINUTE_MS;
 const APPLY_TIMEOUT_MS = 15 * MINUTE_MS;
 const STUCK_HINT_DELAY_MS = 2 * MINUTE_MS;
 
+/** These records list a cluster's audit devices. */
+const AUDIT_TABLE_KEYS = ['core/audit', 'core/local-audit'];
+
 const STUCK_HINT =
   'If its log has "pre-seal teardown starting" but no "pre-seal teardown complete" after that, ' +
   'it is stuck: stop it with "kill -9" and start it again';
@@ -182,6 +185,19 @@ export class RecoveryServer {
     return health !== undefined && !health.sealed && !health.standby;
   }
 
+  /**
+   * Throws if this active server fails requests because none of its audit devices works. It does not tell its
+   * clients the cause, so this sends an audited request that needs no token and has no other reason to fail.
+   */
+  async requireWorkingAudit(): Promise<void> {
+    try {
+      await this.call({ path: 'sys/internal/ui/mounts' });
+    } catch (error) {
+      if (toExpectedError(error, this.signal).httpStatus === 500)
+        throw this.makeError('audit_failed', 'fails all requests, probably because no audit device works');
+    }
+  }
+
   async awaitActive(timeoutMs: number, timeoutError: () => SnapshotError): Promise<void> {
     const check = async () => {
       if (await this.isActive()) return 'active';
@@ -251,7 +267,7 @@ export class RecoveryServer {
    * server also accepts a snapshot that was not sealed with its current keys.
    */
   async upload(
-    { name, summary, kit, read }: Snapshot,
+    { name, summary, kit, omitsAuditDevices, read }: Snapshot,
     token: Secret,
     accepts: 'only its own keys' | 'other keys',
     progress: Progress,
@@ -259,13 +275,17 @@ export class RecoveryServer {
     let isSent = false;
     const stallError = () => this.makeError('vault_error', 'stopped reading');
     const timeout = new IdleTimeout(this.signal, UPLOAD_IDLE_TIMEOUT_MS, stallError);
-    // With an emergency kit, the archive is rewritten while it is sent, so its length is not known in
-    // advance.
-    const headers = kit ? {} : { 'Content-Length': String(summary.bytes) };
+    const changes = {
+      replaced: kit ? summary.sealedRecords : new Map(),
+      hiddenKeys: omitsAuditDevices ? AUDIT_TABLE_KEYS : [],
+    };
+    // An archive that is rewritten while it is sent has no known length, and invalid sealed checksums.
+    const isRewritten = kit !== undefined || omitsAuditDevices;
+    const headers = isRewritten ? {} : { 'Content-Length': String(summary.bytes) };
     const stored = read(this.signal);
     const streamArchive = async function* (onProgress: OnProgress) {
       const counted = countBytes(stored, (bytes) => onProgress(bytes, summary.bytes));
-      const archive = kit ? replaceRecords(counted, summary.sealedRecords) : counted;
+      const archive = isRewritten ? replaceRecords(counted, changes) : counted;
       for await (const chunk of archive) {
         timeout.progress();
         yield chunk;
@@ -273,7 +293,7 @@ export class RecoveryServer {
       isSent = true;
     };
 
-    const path = `sys/storage/raft/snapshot${accepts === 'other keys' ? '-force' : ''}`;
+    const path = `sys/storage/raft/snapshot${accepts === 'other keys' || isRewritten ? '-force' : ''}`;
     try {
       const response = await progress.track(`sending ${name} to the server`, (onProgress) => {
         const request = { method: 'POST', path, token, headers, stream: streamArchive(onProgress) } as const;

@@ -433,6 +433,7 @@ async function unsealRestoredServer(
     const fact = `is cluster ${clusterId}, not ${manifest.cluster_id} from the snapshot`;
     throw server.makeError('refused', fact, 'check "addr"');
   }
+  await leader.requireWorkingAudit();
 }
 
 /** Throws `not_opened` if there are too few keys, and `wrong_unseal_keys` if the server rejects them. */

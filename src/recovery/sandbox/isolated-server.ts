@@ -83,11 +83,10 @@ const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = 
     'check that the KMS key exists and that this host, or the credentials in "drill.seal_file", can use it. ' +
       'If the key is lost, add --keys FILE with the emergency kit',
   ],
-  [
-    /post-unseal setup failed.*audit/,
-    'add an audit device to the cluster that writes to a file: an isolated server needs one that works',
-  ],
 ];
+
+/** Without an audit device that works, a server either never becomes active, or fails every request. */
+const AUDIT_FAILURE = /failed to setup audit table|failed to audit request/;
 
 /**
  * Linux allows 107 bytes in the path of a socket. This limit is two bytes lower, because the API's socket is
@@ -148,8 +147,10 @@ export async function startIsolatedServer(
   for (const stream of [child.stdout, child.stderr])
     stream?.setEncoding('utf8').on('data', (output: string) => {
       logTail = `${logTail}${output}`.slice(-4 * MAX_QUOTED_LOG_LENGTH);
-      // After this message, the server retries forever instead of exiting. So report the failure right away.
-      if (output.includes('post-unseal setup failed')) reportFailure();
+      // After these messages, the server keeps running, but is useless. So report the failure right away.
+      if (AUDIT_FAILURE.test(output))
+        onFailure(new SnapshotError('audit_failed', 'isolated server: none of its audit devices works'));
+      else if (output.includes('post-unseal setup failed')) reportFailure();
     });
   const closed = new Promise<void>((resolve) => {
     child.once('error', reportFailure).once('close', () => {

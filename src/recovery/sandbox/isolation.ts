@@ -7,7 +7,6 @@
 //
 //   server.hcl   the server's configuration, which it can only read
 //   data/        the only directory of this host that the server can write to
-//   data/log     a socket that stands in for /dev/log and discards everything
 //   s            a socket that leads to the server's API, with a short name because socket paths are limited
 //   c            a socket from which the server gets short-lived credentials for its KMS
 //   k0, k1, …    a socket for each address that the server can reach, such as its KMS
@@ -73,10 +72,8 @@ export function spawnIsolated(command: readonly string[], options: IsolationOpti
   const hostsLines = ['127.0.0.1 localhost', ...hostNames.map((name) => `${innerIpOf(name)} ${name}`)];
 
   const apiRoute: RelayRoute = [{ path: apiSocketPath(directory) }, API_ADDRESS];
-  // The relays run in `directory`. The absolute path could be too long for a socket.
-  const syslogRoute: RelayRoute = [{ path: 'data/log' }];
   const credentialsRoute: RelayRoute = [CREDENTIALS_ADDRESS, { path: credentialSocketPath(directory) }];
-  const innerRoutes = [syslogRoute, credentialsRoute];
+  const innerRoutes = [credentialsRoute];
   const outerRelays: Server[] = [];
   for (const [index, { host, port }] of targets.entries()) {
     const socket = { path: `${directory}/k${index}` };
@@ -132,7 +129,7 @@ set -e
 # If memory runs out, the kernel must kill this server, and not the live one.
 echo 1000 >/proc/self/oom_score_adj
 cd ${toShellWord(directory)}
-rm -f s data/log
+rm -f s
 ip link set lo up
 ${ipAddresses.map((ip) => `ip address replace ${ip} dev lo`).join('\n')}
 ${relayCommand.map(toShellWord).join(' ')} </dev/null >/dev/null 2>&1 &
@@ -142,7 +139,7 @@ exec unshare --mount sh -c "$1"`;
 
 /**
  * Returns the script that builds the server's file system in memory. It mounts `readOnlyPaths` and the
- * writable `data` there, writes /etc/hosts, and makes that the root. Then it drops all capabilities and runs
+ * writable `data` there, writes /etc/hosts, and makes that the root. Then it drops the capabilities and runs
  * the command.
  */
 function makeFileSystemScript(
@@ -170,8 +167,6 @@ findmnt -Rrno VFS-OPTIONS,TARGET "$root" | while read -r options target; do
 done
 show "$data"
 cd root
-# Vault needs at least one audit device that works, so a syslog device must find a socket.
-ln -s "$data/log" dev/log
 mkdir -p -m 1777 tmp old proc
 # A new /proc is not permitted if parts of the host's are hidden, as in a systemd unit. The server can run
 # without /proc, but umount cannot. So in that case, the host's /proc is mounted until umount has run.
@@ -180,9 +175,10 @@ printf '%s\\n' ${hostsLines.map(toShellWord).join(' ')} >etc/hosts
 pivot_root . old
 umount -l /old $ours
 cd /
-# Drop all capabilities. With them, a plugin could make the mounts writable, and if root has started this,
-# change the programs of the host.
-exec setpriv --bounding-set=-all --no-new-privs -- ${command.map(toShellWord).join(' ')}`;
+# Drop the capabilities. With them, a plugin could make the mounts writable, and if root has started this,
+# change the programs of the host. Only dac_override stays, because a file audit device creates its directories
+# with mode 0600. In a user namespace, it only applies to the user's own files, and not to read-only mounts.
+exec setpriv --bounding-set=-all,+dac_override --no-new-privs -- ${command.map(toShellWord).join(' ')}`;
 }
 
 /**

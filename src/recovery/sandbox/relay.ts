@@ -16,10 +16,10 @@ export type RelayEndpoint = Parsed<typeof EndpointSchema>;
 /** With this first argument, the program only runs relays. The second argument has their routes, as JSON. */
 export const RELAY_FLAG = '--relay';
 
-/** A relay listens at `from` and connects to `to`. Without `to`, it discards whatever it receives. */
-export type RelayRoute = readonly [from: RelayEndpoint, to?: RelayEndpoint | undefined];
+/** A relay listens at `from` and connects to `to`. */
+export type RelayRoute = readonly [from: RelayEndpoint, to: RelayEndpoint];
 
-const RoutesSchema = v.array(v.tuple([EndpointSchema, v.optional(EndpointSchema)]));
+const RoutesSchema = v.array(v.tuple([EndpointSchema, EndpointSchema]));
 
 export function parseRelayRoutes(json: string): readonly RelayRoute[] {
   return parse(
@@ -40,10 +40,6 @@ export function startRelay(
   onConnect: (error?: Error) => void = () => undefined,
 ): Server {
   const listener = createServer({ allowHalfOpen: true }, (client) => {
-    if (to === undefined) {
-      client.on('error', () => undefined).resume();
-      return;
-    }
     const target = connect({ ...to, allowHalfOpen: true });
     once(target, 'connect').then(() => onConnect(), onConnect);
     // Errors are ignored here, because the client notices a broken connection and retries.

@@ -3,6 +3,8 @@
 // records. If several records have the same key, a server restores the last one. So it is enough to add
 // the new records to state.bin, and to correct its size in meta.json and the checksums in SHA256SUMS. Files and
 // records from a newer server are copied as they are.
+//
+// To hide a record from the server, its key is changed. That keeps its size, which is not known in advance.
 
 import { createHash, hash } from 'node:crypto';
 import { pipeline } from 'node:stream';
@@ -16,19 +18,24 @@ import { copyChunks } from '../../snapshot/spool.ts';
 /** With smaller chunks, rewriting an archive takes several times as long. */
 const CHUNK_BYTES = 256 * 1024;
 
-type Records = ReadonlyMap<string, Buffer>;
+/** This replaces the `core/` at the beginning of a hidden record's key. No server reads below it. */
+const HIDDEN_PREFIX = 'hide/';
 
-/**
- * Returns a copy of the snapshot archive in which `records` replace the storage entries with the same keys. A
- * server only accepts that copy through `snapshot-force`, which a bootstrap with a kit uses.
- */
+interface RecordChanges {
+  /** The new values, by key. */
+  readonly replaced: ReadonlyMap<string, Buffer>;
+  /** The keys below `core/` that the server must not find. */
+  readonly hiddenKeys: readonly string[];
+}
+
+/** Returns a changed copy of the snapshot archive. A server only accepts it through `snapshot-force`. */
 export function replaceRecords(
   archive: AsyncIterable<Uint8Array>,
-  records: Records,
+  changes: RecordChanges,
 ): AsyncIterable<Uint8Array> {
   // Compression is off, because encrypted records cannot be compressed.
   const replaced = createGzip({ level: 0, chunkSize: CHUNK_BYTES });
-  const rewriteTar = (tar: AsyncIterable<Buffer>) => rewrite(tar, records);
+  const rewriteTar = (tar: AsyncIterable<Buffer>) => rewrite(tar, changes);
   // The callback ignores errors, because they also destroy `replaced`, whose reader then gets them.
   pipeline(
     copyChunks(archive),
@@ -40,9 +47,9 @@ export function replaceRecords(
   return replaced;
 }
 
-async function* rewrite(tar: AsyncIterable<Buffer>, records: Records): AsyncGenerator<Buffer> {
+async function* rewrite(tar: AsyncIterable<Buffer>, changes: RecordChanges): AsyncGenerator<Buffer> {
   const output: Buffer[] = [];
-  const reader = new ByteReader((bytes) => rewriteFiles(bytes, records, output));
+  const reader = new ByteReader((bytes) => rewriteFiles(bytes, changes, output));
   for await (const chunk of tar) {
     reader.push(chunk);
     if (output.length > 0) yield Buffer.concat(output.splice(0));
@@ -50,8 +57,8 @@ async function* rewrite(tar: AsyncIterable<Buffer>, records: Records): AsyncGene
 }
 
 /** Reads the files of a verified archive from `bytes`, and appends the pieces of the new archive to `output`. */
-function* rewriteFiles(bytes: ByteReader, records: Records, output: Buffer[]) {
-  const addedBytes = Buffer.concat([...records].map(encodeRecord)).length;
+function* rewriteFiles(bytes: ByteReader, changes: RecordChanges, output: Buffer[]) {
+  const addedBytes = Buffer.concat([...changes.replaced].map(encodeRecord)).length;
   const changedSums = new Map<string, string>();
   let sums = Buffer.alloc(0);
   while (true) {
@@ -65,7 +72,7 @@ function* rewriteFiles(bytes: ByteReader, records: Records, output: Buffer[]) {
       output.push(...encodeTarFile(path, meta));
     } else if (path === 'state.bin') {
       output.push(encodeTarHeader(path, size + addedBytes));
-      changedSums.set(path, yield* rewriteState(bytes, bytes.position + size, records, output));
+      changedSums.set(path, yield* rewriteState(bytes, bytes.position + size, changes, output));
       yield* bytes.take(paddingOf(size));
       output.push(Buffer.alloc(paddingOf(size + addedBytes)));
     } else if (path === 'SHA256SUMS') {
@@ -92,18 +99,21 @@ function* rewriteFiles(bytes: ByteReader, records: Records, output: Buffer[]) {
  * Copies state.bin up to the position `end`, and returns the new checksum. Each new record comes right after
  * the record that it replaces, because the end of the file might belong to another database.
  */
-function* rewriteState(bytes: ByteReader, end: number, records: Records, output: Buffer[]) {
+function* rewriteState(bytes: ByteReader, end: number, changes: RecordChanges, output: Buffer[]) {
   const stateHash = createHash('sha256');
   const write = (part: Buffer) => {
     stateHash.update(part);
     output.push(part);
   };
-  const pending = new Map(records);
-  while (pending.size > 0 && bytes.position < end) {
+  const pending = new Map(changes.replaced);
+  const keysToHide = new Set(changes.hiddenKeys);
+  while (pending.size + keysToHide.size > 0 && bytes.position < end) {
     const record = yield* takeRecord(bytes, end);
-    if (!record) throw damagedArchiveError('an emergency kit cannot be added to its state.bin');
-    write(Buffer.concat([encodeVarint(record.length), record]));
+    if (!record) throw damagedArchiveError('the records in its state.bin cannot be changed');
     const key = readKey(record);
+    const copy = Buffer.concat([encodeVarint(record.length), record]);
+    if (keysToHide.delete(key)) copy.write(HIDDEN_PREFIX, copy.indexOf(key));
+    write(copy);
     const value = pending.get(key);
     if (value) write(encodeRecord([key, value]));
     pending.delete(key);

@@ -13,7 +13,7 @@
 // - seals/ finds the address of its KMS, and gives it short-lived credentials.
 // - require-isolation.ts checks that an external server is isolated.
 // - shell.ts runs the operator's shell against the server.
-// - replace-records.ts puts an emergency kit into an archive, so that the server needs no KMS.
+// - replace-records.ts changes an archive, so that the server needs no KMS or no audit device.
 
 import { rm } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
@@ -103,6 +103,12 @@ export async function withOpenedSnapshot<Result>(
       return await work({ server, directory, binary, logIn });
     });
   } catch (error) {
+    // A device that writes to a socket or to syslog cannot work in isolation. The first attempt is not wasted:
+    // only the unchanged archive shows that a server accepts it, and that its checksums are from the KMS.
+    if (hasCode(error, 'audit_failed') && !snapshot.omitsAuditDevices && !externalServerUrl(recovery)) {
+      recovery.print('opening the snapshot again without its audit devices, which do not work in isolation');
+      return await withOpenedSnapshot(recovery, { ...snapshot, omitsAuditDevices: true }, work, extraConfig);
+    }
     if (keys.length > 0 || !hasCode(error, 'not_opened')) throw error;
     throw error.reworded({ advice: 'add --keys FILE with the unseal keys, or set "recovery.shares"' });
   }

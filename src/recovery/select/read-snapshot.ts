@@ -32,6 +32,8 @@ export interface Snapshot extends Pick<Candidate, 'name' | 'destination'>, Manif
    * is used, `summary` already has the kit's seal records instead of the archive's.
    */
   readonly kit?: EmergencyKit;
+  /** Whether a server gets the snapshot without its audit devices. This is only for an isolated server. */
+  readonly omitsAuditDevices?: boolean;
   /** Yields the archive as Vault sent it, from the beginning each time. */
   read(signal: AbortSignal): AsyncIterable<Uint8Array>;
   /** Why newer snapshots were not used. */

@@ -1,8 +1,8 @@
 // Tests `drill`, which restores a snapshot to an isolated server and reads from it. The server runs in new
-// Linux namespaces. One test needs root, because it creates a link in /usr/local/bin.
+// Linux namespaces. Two tests need root, to change a file's owner and to create a link in /usr/local/bin.
 
 import { spawn } from 'node:child_process';
-import { copyFile, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
+import { chown, copyFile, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, expect, it } from 'vitest';
@@ -193,6 +193,15 @@ it("isolates the server from this host's files, processes, sockets and network",
   const directory = await scratchDirectory();
   const binary = join(directory, 'server');
   await writeFile(join(directory, 'secret'), 'a secret of this host');
+  // The server gets the files that the stanzas name, but must neither change them nor bypass their modes.
+  const named = await scratchDirectory();
+  const readable = join(named, 'ca.pem');
+  const unreadable = join(named, 'other.pem');
+  const seal_file = join(named, 'seal.hcl');
+  await writeFile(readable, 'a certificate');
+  await writeFile(unreadable, 'a secret of another user', { mode: 0o600 });
+  await chown(unreadable, 65534, 65534);
+  await writeFile(seal_file, `a = "${readable}"\nb = "${unreadable}"`, { mode: 0o600 });
   // A script takes the place of the server binary, and prints "reaches …" for each attempt that succeeds.
   const escapeAttempts = {
     files: `find ${directory} /home /root /run /var -type f -o -type s | grep -v /server`,
@@ -202,15 +211,22 @@ it("isolates the server from this host's files, processes, sockets and network",
     programs: 'touch /usr/bin/new',
     devices: 'chmod 666 /dev/null',
     mounts: 'mount -o remount,bind,rw /usr',
+    'the root of the relays': 'ls /proc/*/root/etc/shadow',
+    'a readable file': `echo changed > ${readable}`,
+    "a readable file's mode": `chmod 666 ${readable}`,
+    "another user's file": `cat ${unreadable}`,
+    'its configuration': `echo changed > "\${2#-config=}"`,
+    'new devices': 'mknod /tmp/disk b 8 0',
+    'new namespaces': 'unshare --mount true',
     kernel: 'echo 1 > /proc/sys/kernel/panic',
   };
   const lines = Object.entries(escapeAttempts).map(
     ([name, command]) => `(${command}) >/dev/null 2>&1 && echo "reaches ${name}"`,
   );
-  await writeFile(binary, `#!/bin/bash\n${lines.join('\n')}\necho tried all\n`, {
+  await writeFile(binary, `#!/bin/bash\n${lines.join('\n')}\ncat ${readable} && echo tried all\n`, {
     mode: 0o755,
   });
-  const fixture = await createRecoveryFixture(node, { drill: { server: binary } });
+  const fixture = await createRecoveryFixture(node, { drill: { server: binary, seal_file } });
   await fixture.take();
   const { problems } = await runDrill(fixture);
   expect(problems).toMatchObject([{ code: 'failed' }]);

@@ -43,7 +43,9 @@ it('adds an emergency kit to an archive of more than 8 GiB, and verifies it', {
   const archive = Readable.from(generateTar()).pipe(createGzip({ level: 0, chunkSize: 2 ** 20 }));
   const kit = new Map([['core/keyring', Buffer.from('from the kit')]]);
 
-  const { bytes, entries, sealedRecords } = await verifyArchive(replaceRecords(archive, kit));
+  const { bytes, entries, sealedRecords } = await verifyArchive(
+    replaceRecords(archive, { replaced: kit, hiddenKeys: [] }),
+  );
 
   expect(bytes).toBeGreaterThan(2 ** 33);
   expect(entries).toBe(initializedVaultEntries().length + RECORDS + 1);

@@ -15,7 +15,8 @@ it('migrates a cluster from Vault to OpenBao after a rehearsal, but only with --
   const rehearsed = await sourceHost.call(rehearsal);
   expect(rehearsed, rehearsed.stderr).toMatchObject({ code: 0, problems: [] });
 
-  const server = await emptyVaultForTest({ binary: openbao });
+  // As the guide says, the new node declares no audit device, because the snapshot brings Vault's.
+  const server = await emptyVaultForTest({ binary: openbao, isBare: true });
   const local_storage = { path: sourceHost.destination };
   const host = await createRecoveryFixture(Object.assign(server, { keys: source.keys }), { local_storage });
   const bootstrap = ['bootstrap', '--json', '--config', host.config];

@@ -179,7 +179,9 @@ export class VaultNode {
       const response = await this.request('PUT', path, body, this.rootToken);
       const isNotReady =
         response.status === 307 ||
-        /local node not active|will resume service shortly|transaction commit failed/.test(response.text);
+        /local node not active|will resume service shortly|transaction commit failed/.test(response.text) ||
+        // With an audit device, a request can fail like this while OpenBao becomes the leader.
+        response.text.includes('["internal error"]');
       return isNotReady ? undefined : response;
     });
     if (status < 200 || status > 299) throw new Error(`write ${path}: ${status} ${text}`);

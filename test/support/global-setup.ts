@@ -3,7 +3,7 @@
 import { rmSync } from 'node:fs';
 import { chmod, mkdtemp } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { hideCallersVariables } from './helpers/environment.ts';
+import { hideCallersVariables } from './environment.ts';
 import { offerSharedServers } from './servers/shared-servers.ts';
 
 /** Prepares a run, and returns the function that stops its servers. */

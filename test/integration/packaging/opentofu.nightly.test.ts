@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { GetObjectLockConfigurationCommand } from '@aws-sdk/client-s3';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { downloadEnv } from '../../support/helpers/environment.ts';
+import { downloadEnv } from '../../support/environment.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { sha256Hex } from '../../support/helpers/sha256.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';

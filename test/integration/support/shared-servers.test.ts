@@ -77,7 +77,7 @@ it("hides the caller's Vault, cloud and proxy variables, but gives the proxy to 
     https_proxy: 'http://proxy.example.com',
   };
   const { run } = await startRun(
-    `const { downloadEnv } = await import('${SUPPORT}/helpers/environment.ts');
+    `const { downloadEnv } = await import('${SUPPORT}/environment.ts');
 console.log(JSON.stringify({ tests: process.env, downloads: downloadEnv() }));
 await tearDown();`,
     { ...hidden, VAULT_SNAPSHOTD_TEST_SEED: '7' },

@@ -3,7 +3,7 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
-import { downloadEnv } from '../../support/helpers/environment.ts';
+import { downloadEnv } from '../../support/environment.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import { systemdRoot } from '../../support/servers/hosts/systemd-root.ts';

@@ -2,7 +2,7 @@ import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { makeSystemPackages } from '../../../scripts/package/system-packages.ts';
-import { downloadEnv } from '../../support/helpers/environment.ts';
+import { downloadEnv } from '../../support/environment.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import type { BootedSystemd } from '../../support/servers/hosts/booted-systemd.ts';
 

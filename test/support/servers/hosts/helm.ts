@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { downloadNpmArchive } from '../../../../scripts/package/download.ts';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
-import { downloadEnv } from '../../helpers/environment.ts';
+import { downloadEnv } from '../../environment.ts';
 import { HELM } from '../install/binaries.ts';
 import { cacheDirectory, createOnce } from '../install/cache.ts';
 import { installServer } from '../install/install.ts';

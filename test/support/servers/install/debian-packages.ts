@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process';
 import { mkdir, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { downloadEnv } from '../../helpers/environment.ts';
+import { downloadEnv } from '../../environment.ts';
 
 const run = promisify(execFile);
 

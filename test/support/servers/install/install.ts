@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { downloadEnv } from '../../helpers/environment.ts';
+import { downloadEnv } from '../../environment.ts';
 import {
   findServer,
   installDirectory,

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { downloadEnv } from '../../helpers/environment.ts';
+import { downloadEnv } from '../../environment.ts';
 import { cacheDirectory, createOnce } from './cache.ts';
 
 const run = promisify(execFile);

@@ -491,7 +491,7 @@ describe('on a terminal', () => {
     for (const mount of ['ssh', 'keys', 'notes']) await request('DELETE', `sys/mounts/${mount}`);
     await fixture.take();
 
-    const ssh = startInTerminal(fixture, ['recover', 'ssh/']);
+    const ssh = startInTerminal(fixture, ['recover', 'ssh/'], node.rootToken);
     await ssh.until('Is ssh/ a KV or transit engine? [y/N] ');
     ssh.type('n\r');
     await expectFailureBeforeKeys(ssh, 'raw_storage_endpoint = true');

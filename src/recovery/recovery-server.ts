@@ -1,5 +1,6 @@
 // Talks to a Vault or OpenBao server during a recovery. Such a server can be empty, sealed, restarting or
 // busy applying a snapshot, so many methods treat "no response" as "not known yet" instead of as an error.
+// Every request waits out a rate limit.
 
 import { countBytes } from '../base/async/chunks.ts';
 import { IdleTimeout } from '../base/async/timeout.ts';
@@ -19,7 +20,9 @@ import {
 import type { ClusterFacts } from '../snapshot/manifest.ts';
 import * as api from '../vault/api.ts';
 import { describeCluster } from '../vault/cluster-facts.ts';
+import { RateLimitRetrier } from '../vault/http/rate-limit.ts';
 import type { Call, Command, Server } from '../vault/http/server.ts';
+import { readSnapshot, type SnapshotRequest } from '../vault/snapshot.ts';
 import { replaceRecords } from './sandbox/replace-records.ts';
 import type { Snapshot } from './select/read-snapshot.ts';
 
@@ -70,11 +73,14 @@ export class RecoveryServer {
   readonly server: Server;
   readonly signal: AbortSignal;
   readonly #clock: Clock;
+  readonly #retrier: RateLimitRetrier;
 
   constructor(server: Server, signal: AbortSignal, clock = systemClock) {
     this.#clock = clock;
     this.server = server;
     this.signal = signal;
+    server.rateLimitRetrier ??= new RateLimitRetrier();
+    this.#retrier = server.rateLimitRetrier;
   }
 
   get address(): string {
@@ -246,6 +252,14 @@ export class RecoveryServer {
     return 'wrong keys';
   }
 
+  /** Requests a snapshot of the server's current state. Each chunk is only valid until the next one is requested. */
+  async download(request: SnapshotRequest, signal = this.signal): Promise<AsyncIterable<Uint8Array>> {
+    return await this.#retrier.run(
+      () => readSnapshot(this.server.withSingleConnection(), request, signal),
+      signal,
+    );
+  }
+
   /**
    * Sends a snapshot for the server to restore. With `other keys`, this uses `snapshot-force`, so that the
    * server also accepts a snapshot that was not sealed with its current keys.
@@ -262,8 +276,7 @@ export class RecoveryServer {
     // With an emergency kit, the archive is rewritten while it is sent, so its length is not known in
     // advance.
     const headers = kit ? {} : { 'Content-Length': String(summary.bytes) };
-    const stored = read(this.signal);
-    const streamArchive = async function* (onProgress: OnProgress) {
+    const streamArchive = async function* (stored: AsyncIterable<Uint8Array>, onProgress: OnProgress) {
       const counted = countBytes(stored, (bytes) => onProgress(bytes, summary.bytes));
       const archive = kit ? replaceRecords(counted, summary.sealedRecords) : counted;
       for await (const chunk of archive) {
@@ -274,11 +287,16 @@ export class RecoveryServer {
     };
 
     const path = `sys/storage/raft/snapshot${accepts === 'other keys' ? '-force' : ''}`;
+    const sendOnce = (onProgress: OnProgress) => {
+      isSent = false;
+      const stream = streamArchive(read(this.signal), onProgress);
+      const request = { method: 'POST', path, token, headers, stream } as const;
+      return timeout.step(() => this.server.transfer(request, timeout.signal));
+    };
     try {
-      const response = await progress.track(`sending ${name} to the server`, (onProgress) => {
-        const request = { method: 'POST', path, token, headers, stream: streamArchive(onProgress) } as const;
-        return timeout.step(() => this.server.transfer(request, timeout.signal));
-      });
+      const response = await progress.track(`sending ${name} to the server`, (onProgress) =>
+        this.#retrier.run(() => sendOnce(onProgress), this.signal),
+      );
       response.body.destroy();
       return { isSent };
     } catch (error) {

@@ -72,6 +72,7 @@ interface FailedCall {
 export interface ErrorResponse {
   readonly statusCode: number;
   readonly body: unknown;
+  readonly retryAfterMs?: number;
 }
 
 const ErrorListResponse = v.object({ errors: v.array(v.string()) });
@@ -81,6 +82,7 @@ interface VaultErrorOptions {
   readonly path?: string;
   readonly advice?: Advice | undefined;
   readonly cause?: unknown;
+  readonly retryAfterMs?: number;
 }
 
 export function vaultError(code: ErrorCode, fact: string, options: VaultErrorOptions = {}): SnapshotError {
@@ -142,7 +144,7 @@ export function toVaultError(error: unknown, address: string): SnapshotError {
 }
 
 export function toResponseError(
-  { statusCode: status, body }: ErrorResponse,
+  { statusCode: status, body, retryAfterMs = 0 }: ErrorResponse,
   call: FailedCall,
 ): SnapshotError {
   const path = withoutQuery(call.path);
@@ -153,6 +155,7 @@ export function toResponseError(
       path,
       cause: Object.assign(new Error(details), { status, condition }),
       advice,
+      retryAfterMs,
     });
   if (status >= 300 && status < 400) return fail('vault_no_leader', ', redirects to another node');
   if (typeof body === 'string' && body !== '') {

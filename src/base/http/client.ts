@@ -18,6 +18,8 @@ import { NEVER_ABORTED, timedOut, withTimeout } from '../async/timeout.ts';
 import { createAgent, type HttpRoute } from './agent.ts';
 
 const CONNECT_TIMEOUT_MS = 10_000;
+/** Some proxies ignore `Expect: 100-continue`, so the body is sent anyway after this time. */
+const CONTINUE_TIMEOUT_MS = 3_000;
 
 export interface HttpRequest {
   readonly method: string;
@@ -25,7 +27,7 @@ export interface HttpRequest {
   readonly headers?: Readonly<Record<string, string>>;
   /**
    * A stream is sent with chunked encoding, unless `headers` has a `Content-Length`. It can reuse the memory
-   * of its chunks.
+   * of its chunks. With the header `Expect: 100-continue`, it is not read if the server refuses the request.
    */
   readonly body?: string | AsyncIterable<Uint8Array> | undefined;
 }
@@ -93,7 +95,8 @@ export async function exchange(
   // read, the caller knows that nothing was sent.
   whenConnected(outgoing, () => {
     connected.resolve();
-    if (typeof body === 'object') writeBody(outgoing, body).catch(responded.reject);
+    if (typeof body === 'object')
+      whenBodyIsWanted(outgoing, () => void writeBody(outgoing, body).catch(responded.reject));
     else outgoing.end(body);
   });
   outgoing.once('response', (response) => {
@@ -144,6 +147,24 @@ export async function writeBody(outgoing: Writable, body: AsyncIterable<Uint8Arr
     if (!closed.signal.aborted) outgoing.destroy(error instanceof Error ? error : undefined);
     throw error;
   }
+}
+
+/** Calls back right away, unless the request has asked the server whether it wants the body. */
+function whenBodyIsWanted(outgoing: ClientRequest, callback: () => void): void {
+  if (!outgoing.hasHeader('expect')) {
+    callback();
+    return;
+  }
+  const stopWaiting = () => {
+    clearTimeout(timer);
+    outgoing.off('continue', proceed);
+  };
+  const proceed = () => {
+    stopWaiting();
+    callback();
+  };
+  const timer = setTimeout(proceed, CONTINUE_TIMEOUT_MS);
+  outgoing.once('continue', proceed).once('response', stopWaiting).once('close', stopWaiting);
 }
 
 function closedEarlyError(): Error {

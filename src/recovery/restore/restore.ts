@@ -14,7 +14,6 @@ import { ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
 import { verifyArchive } from '../../snapshot/archive/archive.ts';
 import type { Manifest, ManualSnapshot } from '../../snapshot/manifest.ts';
 import { connectLeader } from '../../vault/leader.ts';
-import { readSnapshot } from '../../vault/snapshot.ts';
 import { writeAuditLog } from '../host-log.ts';
 import { confirmOrThrow, lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
@@ -166,8 +165,8 @@ async function withRestoreJob(
   request: RestoreRequest,
   work: (job: RestoreJob) => Promise<RestoreOutcome>,
 ): Promise<RestoreOutcome> {
-  const { loaded, signal } = offline;
-  const server = new RecoveryServer(await connectLeader(loaded.values, signal), signal);
+  const { loaded, signal, print } = offline;
+  const server = new RecoveryServer(await connectLeader(loaded.values, signal, print), signal);
   try {
     const token = await request.operator.readToken();
     const live: Recovery['live'] = { server, ask: (call) => server.call({ ...call, token }) };
@@ -303,7 +302,7 @@ async function readCurrentFingerprint({ recovery, target }: RestoreJob): Promise
   try {
     const request = { token, stallTimeoutMs: recovery.loaded.values.stall_timeout };
     return await recovery.progress.track('reading the current state', async (onProgress) => {
-      const archive = await readSnapshot(server.server.withSingleConnection(), request, server.signal);
+      const archive = await server.download(request);
       return (await verifyArchive(archive, { sealType: target.cluster.seal_type, onProgress }))
         .sealFingerprint;
     });

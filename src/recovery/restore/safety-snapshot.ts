@@ -26,7 +26,6 @@ import { storeSnapshot } from '../../storage/snapshots/store-snapshot.ts';
 import type { Storage } from '../../storage/storage.ts';
 import { findLeader } from '../../vault/leader.ts';
 import { MountReader } from '../../vault/mount-reader.ts';
-import { readSnapshot } from '../../vault/snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import { withSnapshot } from '../select/choose.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
@@ -135,8 +134,7 @@ async function saveWithoutDaemon(
   // Retention must not delete the snapshot while the change might still have to be undone.
   const keep = toKeepField(takenAt, keepForAWeek(sources));
   const run = { reason, keep, taken_at: takenAt.toISOString(), node: host.hostname, notes: [NO_CANARY_NOTE] };
-  const open = (readSignal: AbortSignal) =>
-    readSnapshot(server.withSingleConnection(), { token, stallTimeoutMs }, readSignal);
+  const open = (readSignal: AbortSignal) => target.server.download({ token, stallTimeoutMs }, readSignal);
   const describe: IncomingSnapshot['describe'] = async (summary, stored) =>
     await signManifest(makeManifest({ ...stored, ...run }, cluster, summary, mounts), signatures);
 

@@ -78,7 +78,7 @@ export class LeaderConnection {
     const { settings, signal, print } = this.#options;
     let hasPrintedNotice = false;
     const tryToConnect = async () => {
-      const connection = await ignoreCodes(connectLeader(settings, signal), 'vault_no_leader');
+      const connection = await ignoreCodes(connectLeader(settings, signal, print), 'vault_no_leader');
       const server = connection && new RecoveryServer(connection, signal);
       if (server && (await ignoreFailure(isLeader(server), signal))) return server;
       connection?.close();

@@ -3,11 +3,13 @@
 // `transfer` streams a snapshot in either direction.
 //
 // - `connections.ts` decides when a connection is reused.
+// - `rate-limit.ts` retries requests after the status 429.
 // - `tls.ts` loads the certificates.
 // - `request-path.ts` makes sure that a name cannot redirect a request to another path.
 
 import nodeVault from 'node-vault';
 import type * as v from 'valibot';
+import { retryAfterMs } from '../../base/async/retry.ts';
 import { withTimeout } from '../../base/async/timeout.ts';
 import { type Fields, isRecord } from '../../base/fields.ts';
 import { type HttpResponse, readText } from '../../base/http/client.ts';
@@ -24,6 +26,7 @@ import {
   unreachableError,
 } from '../errors.ts';
 import { type ConnectionCount, HttpConnections } from './connections.ts';
+import type { RateLimitRetrier } from './rate-limit.ts';
 import { requireSafeRequest } from './request-path.ts';
 import type { TlsSettings } from './tls.ts';
 
@@ -113,6 +116,11 @@ export class Server {
   readonly tls: TlsSettings;
   /** How far this host's clock is ahead of the server's. It is undefined before the first response. */
   skewMs: number | undefined;
+  /**
+   * If this is set, `run` and `call` wait out a rate limit, and so do the clients from `peer`.
+   * `transfer` does not, because only its caller can start a stream again.
+   */
+  rateLimitRetrier: RateLimitRetrier | undefined;
   readonly #connections: HttpConnections;
 
   constructor(endpoint: ServerAddress, tls: TlsSettings, count: ConnectionCount = 'several') {
@@ -135,8 +143,10 @@ export class Server {
    */
   peer(address: string): Server {
     const isEncrypted = this.endpoint.base.startsWith('https:');
-    if (!isEncrypted) return connect(address, this.tls);
-    return connect(parseAddress(address).base.replace(/^http:/, 'https:'), this.tls);
+    const url = isEncrypted ? parseAddress(address).base.replace(/^http:/, 'https:') : address;
+    const peer = connect(url, this.tls);
+    peer.rateLimitRetrier = this.rateLimitRetrier;
+    return peer;
   }
 
   async call(call: Call, signal: AbortSignal): Promise<Fields> {
@@ -161,7 +171,8 @@ export class Server {
     let path = '';
     const transport: Transport = async ({ uri, ...request }) => {
       path = uri.slice(`${base}/v1/`.length);
-      return { statusCode: 200, body: await this.#send({ ...request, path }, command, signal) };
+      const sendOnce = () => this.#send({ ...request, path }, command, signal);
+      return { statusCode: 200, body: await (this.rateLimitRetrier?.run(sendOnce, signal) ?? sendOnce()) };
     };
     const vault = createNodeVaultClient(base, command, transport);
 
@@ -179,15 +190,16 @@ export class Server {
     const request = {
       method,
       url: new URL(`${this.endpoint.base}/v1/${path}`),
-      headers: { ...headersOf(transfer), ...headers },
+      // If Vault refuses an upload while we are sending, it resets the connection, and its response is often lost.
+      // So ask first.
+      headers: { ...headersOf(transfer), ...(body && { Expect: '100-continue' }), ...headers },
       body,
     };
     try {
       const response = await this.#connections.send(request, signal);
-      const { status: statusCode } = response;
-      if (isSuccess(statusCode)) return response;
+      if (isSuccess(response.status)) return response;
       const { text } = await readText(response, MAX_RESPONSE_BYTES);
-      throw toResponseError({ statusCode, body: parseBody(text) }, transfer);
+      throw toResponseError(parseHttpResponse(response, text), transfer);
     } catch (error) {
       throwIfAborted(signal);
       throw toVaultError(error, this.endpoint.address);
@@ -236,7 +248,7 @@ export class Server {
     if (!isComplete) throw responseTooLongError(url.pathname);
     const serverTimeMs = Date.parse(response.headers.date ?? '');
     if (!Number.isNaN(serverTimeMs)) this.skewMs = Date.now() - serverTimeMs;
-    return { statusCode: response.status, body: parseBody(text) };
+    return parseHttpResponse(response, text);
   }
 }
 
@@ -298,6 +310,11 @@ function headersOf({ token, namespace }: Pick<Call, 'token' | 'namespace'>) {
     ...(token && { 'X-Vault-Token': token.reveal() }),
     ...(namespace && { 'X-Vault-Namespace': namespace }),
   };
+}
+
+function parseHttpResponse({ status, headers }: HttpResponse, text: string) {
+  const delayMs = retryAfterMs(headers['retry-after'], new Date());
+  return { statusCode: status, body: parseBody(text), retryAfterMs: delayMs };
 }
 
 /**

@@ -82,7 +82,7 @@ it('counts only the mounts that have responded, and says why it could not check 
     if (exchange.path.startsWith('/v1/no-help/')) return respond(404, { errors: ['unsupported path'] });
     if (exchange.path.startsWith('/v1/failing/')) return respond(500, { errors: ['internal error'] });
     if (exchange.path.startsWith('/v1/limited/'))
-      return respond(429, { errors: ['rate limit quota exceeded'] });
+      return exchange.respond(429, { 'retry-after': '3600' }, '{"errors":["rate limit quota exceeded"]}');
     if (exchange.path.startsWith('/v1/no-plugin/')) return respond(404, { errors: ['backend is nil'] });
     if (exchange.path.startsWith('/v1/silent/')) return exchange.cut();
     return passThrough(exchange);

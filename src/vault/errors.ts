@@ -17,7 +17,11 @@ export const RAFT_ONLY_ADVICE =
 const KNOWN_ERRORS: readonly KnownError[] = [
   [/raft storage is not in use/, 'config_invalid', RAFT_ONLY_ADVICE],
   [/namespace is sealed/, 'vault_sealed', 'unseal the namespace with its own keys: "bao namespace unseal"'],
-  [/namespace not found/, 'vault_error', 'correct the namespace: "bao namespace list" shows all of them'],
+  [
+    /namespace not found/,
+    'vault_error',
+    'correct the namespace: "bao namespace list" shows all of them. If it was deleted, run "bao namespace create"',
+  ],
   [/vault is sealed/i, 'vault_sealed'],
   [/no active vault instance|node is not active|node not active/i, 'vault_no_leader'],
   [/backend is nil/, 'check_failed', 'register the plugin on this node, or use a version that includes it'],

@@ -1,20 +1,13 @@
-// Compares secrets, transit keys and policies from a snapshot with those in the live cluster. The code that
-// writes them to Vault is here, too: a `Difference` carries it in `write`, which `writeAll` in recover.ts
-// calls after the operator has confirmed. The comparison itself changes nothing.
+// Compares secrets, transit keys and policies from a snapshot with those in the live cluster. The comparison itself
+// changes nothing. A `Difference` carries the change in `write`, which `writeAll` in recover.ts calls after the
+// operator has confirmed. An item only gets a `write` if it would have the same namespace, expiry and settings.
 
 import { inParallel } from '../../base/async/parallel.ts';
 import type { Fields } from '../../base/fields.ts';
 import { JsonObject, tryParse } from '../../base/schema.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
-import { poll } from '../../base/time/clock.ts';
-import {
-  formatMessage,
-  ignoreCodes,
-  SnapshotError,
-  toExpectedError,
-  toSnapshotError,
-  tryOrUndefined,
-} from '../../errors.ts';
+import { formatTime } from '../../base/units.ts';
+import { ignoreCodes, SnapshotError, toExpectedError, tryOrUndefined } from '../../errors.ts';
 import { unknownFormatError } from '../../snapshot/barrier/barrier.ts';
 import type { StoredSecret } from '../../snapshot/barrier/secret-reader.ts';
 import { isNestedDeeperThan } from '../../snapshot/record-fields.ts';
@@ -22,10 +15,19 @@ import { isSafeName, unsafeNameError } from '../../vault/http/request-path.ts';
 import { parseExactly } from '../../vault/http/server.ts';
 import * as kv from '../../vault/kv.ts';
 import { requireSameKind } from './check-request.ts';
-import { type Difference, describeDeleted, type RecoveryRequest } from './difference.ts';
+import { type Caveat, type Difference, describeDeleted, type RecoveryRequest } from './difference.ts';
 import { existsForOperator, type LiveCluster, withNamespace } from './live-cluster.ts';
+import { findNamespaceMismatch } from './namespaces.ts';
 import type { SnapshotSecrets } from './read-secrets.ts';
 import { compareTransitKey, parseKeyBackup } from './transit-key.ts';
+import {
+  adviseOnExpired,
+  allowsExpiry,
+  hasExpired,
+  readBack,
+  type WantedItem,
+  writeItem,
+} from './write-item.ts';
 
 export async function compareWithLive(
   request: RecoveryRequest,
@@ -36,8 +38,10 @@ export async function compareWithLive(
   const store = await kv.requireEngine(live, targetPath);
   const sourceStore = path === targetPath ? store : await kv.requireEngine(live, path);
   const fullPath = withNamespace(live, path);
-  if (!path.endsWith('/'))
-    return [await compareItem(request, secrets.get(fullPath), { store, sourceStore }, live)];
+  let lifetime: Promise<kv.EngineLifetime> | undefined;
+  const readLifetime = () => (lifetime ??= kv.readEngineLifetime(store));
+  const comparison = { live, store, sourceStore, takenAt, isNamed: !path.endsWith('/'), readLifetime };
+  if (comparison.isNamed) return [await compareItem(request, secrets.get(fullPath), comparison)];
 
   const entries = [...secrets].filter(
     ([name, secret]) => name.startsWith(fullPath) && existedAt(secret, takenAt),
@@ -53,7 +57,7 @@ export async function compareWithLive(
       // With `--to`, the comparison below only reads the target path. So also read the source path, which
       // throws if the operator's token is not allowed to read it.
       if (path !== targetPath) await existsForOperator(sourceStore, item.path);
-      return await compareItem(item, secret, { store, sourceStore }, live);
+      return await compareItem(item, secret, comparison);
     } catch (error) {
       return { path: item.targetPath, state: toExpectedError(error, live.server.signal) };
     }
@@ -70,76 +74,124 @@ export function existedAt({ versions }: StoredSecret, time: Date): boolean {
   return !isDestroyed && !(deletedAt && deletedAt <= time);
 }
 
+/** What the comparisons of all items in a request share. */
+interface Comparison {
+  readonly live: LiveCluster;
+  readonly store: kv.SecretsEngine;
+  readonly sourceStore: kv.SecretsEngine;
+  readonly takenAt: Date;
+  /** Whether the operator has named the item, and not only its folder. */
+  readonly isNamed: boolean;
+  /** Asks Vault only once, and only if there is something to write. */
+  readLifetime(): Promise<kv.EngineLifetime>;
+}
+
 /** Compares one secret, policy or transit key. `secret` is undefined if the snapshot lacks it. */
 async function compareItem(
   { path: sourcePath, targetPath: path, isSnapshotChosen }: RecoveryRequest,
   secret: StoredSecret | undefined,
-  { store, sourceStore }: Readonly<Record<'store' | 'sourceStore', kv.SecretsEngine>>,
-  { server: { signal }, program }: LiveCluster,
+  comparison: Comparison,
 ): Promise<Difference> {
+  const { live, store, sourceStore, takenAt, isNamed } = comparison;
+  const { program } = live;
+  const otherNamespace = findNamespaceMismatch(live, sourcePath, secret?.namespace);
+  if (otherNamespace) return { path, state: otherNamespace };
   if (secret) requireSameKind(secret.kind, path, store);
-  if (store.kind === 'keys') return await compareKey(path, secret?.value?.reveal(), store, signal);
-  const value = secret && parseValue(path, secret, store);
-  // In a large folder, almost all secrets are unchanged. So check for that case first, which needs only one
-  // request.
-  const served = value && (await kv.readWithVersion(store, path));
+  if (store.kind === 'keys')
+    return await compareKey(path, secret?.value?.reveal(), store, live.server.signal);
+  const wanted = secret && toWantedItem(path, secret, store, takenAt);
+  // In a large folder, almost all secrets are unchanged. So check for that case first, which usually needs only
+  // one request.
+  const served = wanted && (await kv.readWithVersion(store, path));
   const item = { path, version: secret?.version, liveVersion: served?.version };
-  if (served && kv.isSameValue(served.value, value)) return { ...item, state: 'same' };
+  if (served && kv.isSameValue(served.value, wanted.value) && !(await hasOtherSettings(wanted, comparison)))
+    return { ...item, state: 'same' };
 
   const current = await kv.readLive(store, path);
   if (current.isDeleted && !isSnapshotChosen) return describeDeleted(store, path, current.version, program);
-  if (value === undefined) return { path, state: current.value ? 'newer' : 'gone' };
+  if (!secret || !wanted) return { path, state: current.value ? 'newer' : 'gone' };
 
-  const write = async () => {
-    await kv.write(store, path, value, current);
-    await readBack(path, async () => kv.isSameValue(await kv.read(store, path), value), signal);
-    const { settings = {} } = secret ?? {};
-    const isNew = store.kind === 'versioned' && current.version === 0;
-    if (isNew && Object.keys(settings).length > 0) await writeMetadata(store, path, settings, signal);
-  };
+  if (hasExpired(live, wanted.expiresAt)) {
+    const message = `expired at ${formatTime(wanted.expiresAt!)}`;
+    const caveat = { subject: path, message, fix: adviseOnExpired(live, store) };
+    return { ...item, state: 'expired', caveats: [isNamed ? { ...caveat, code: 'refused' } : caveat] };
+  }
+  const refusal = await findLostSettings(secret, wanted, comparison);
+  if (refusal) return { ...item, state: refusal };
+
+  const write = () => writeItem(live, store, wanted, current);
   const source =
     sourcePath === path ? current : await ignoreCodes(kv.readLive(sourceStore, sourcePath), 'vault_denied');
-  const writable = { ...item, write, lostVersion: source && findLostVersion(source) };
+  const caveats = isNamed ? describeReplacedSettings(wanted, current) : [];
+  const writable = { ...item, write, caveats, lostVersion: source && findLostVersion(source) };
   if (current.value) return { ...writable, state: 'changed' };
   if (current.isDeleted) return { ...writable, ...describeDeleted(store, path, current.version, program) };
   return { ...writable, state: current.isDestroyed ? 'destroyed' : 'missing' };
 }
 
+/** Returns undefined if the snapshot has no value. */
+function toWantedItem(
+  path: string,
+  secret: StoredSecret,
+  store: kv.SecretsEngine,
+  takenAt: Date,
+): WantedItem | undefined {
+  const value = parseValue(path, secret, store);
+  if (value === undefined) return undefined;
+  const { kind, settings, version } = secret;
+  if (kind === 'policy') {
+    const expiresAt = typeof settings.expiration === 'string' ? new Date(settings.expiration) : undefined;
+    return { path, value: { ...value, ...settings }, settings: {}, expiresAt };
+  }
+  // An earlier deletion time can also mean that someone has deleted the version, which a recovery undoes.
+  const { deletedAt, isSetToExpire } = version ?? {};
+  const isExpiry = isSetToExpire || (deletedAt !== undefined && deletedAt > takenAt);
+  return { path, value, settings, expiresAt: isExpiry ? deletedAt : undefined };
+}
+
+/** In a folder, this only checks the secrets that had settings, because it takes another request. */
+async function hasOtherSettings(
+  { path, settings }: WantedItem,
+  { store, isNamed }: Comparison,
+): Promise<boolean> {
+  if (store.kind !== 'versioned' || (!isNamed && Object.keys(settings).length === 0)) return false;
+  const current = await ignoreCodes(kv.readSettings(store, path), 'vault_denied');
+  return current !== undefined && !kv.isSameValue(current, settings);
+}
+
+/** Returns a refusal if the item would not have the same expiry and settings after a write. */
+async function findLostSettings(
+  { unknownSettings }: StoredSecret,
+  { path, settings, expiresAt }: WantedItem,
+  { live, store, readLifetime }: Comparison,
+): Promise<SnapshotError | undefined> {
+  const refuse = (fact: string, advice: string) =>
+    new SnapshotError('refused', fact, { subject: path, advice });
+  if (unknownSettings.length > 0)
+    return refuse(
+      `has settings that this version cannot recover: ${unknownSettings.join(', ')}`,
+      'update vault-snapshotd, or run "vault-snapshotd shell" and copy it from there',
+    );
+  const names = [...Object.keys(settings), ...(expiresAt ? ['expiry'] : [])];
+  if (store.kind === 'plain' && names.length > 0)
+    return refuse(`KV version 1 cannot keep its ${names.join(', ')}`, 'use --to with a path in KV version 2');
+  if (store.kind === 'versioned' && !allowsExpiry(live, await readLifetime(), expiresAt))
+    return refuse(
+      `would expire at another time, because of delete_version_after in ${store.mount}config`,
+      'set that to 0s until the secret is recovered, or use --to with a path in another engine',
+    );
+  return undefined;
+}
+
+function describeReplacedSettings({ path, settings }: WantedItem, current: kv.LiveValue): readonly Caveat[] {
+  const names = Object.keys(kv.listSettingChanges(current.settings, settings));
+  if (current.version === 0 || names.length === 0) return [];
+  const message = `its settings are replaced, too: ${names.join(', ')}`;
+  return [{ subject: path, message, fix: 'if they were changed on purpose, change them again afterwards' }];
+}
+
 function findLostVersion({ value, version, createdAt }: kv.LiveValue): kv.VersionStamp | undefined {
   return value === undefined && createdAt ? { number: version, createdAt } : undefined;
-}
-
-async function writeMetadata(store: kv.SecretsEngine, path: string, settings: Fields, signal: AbortSignal) {
-  try {
-    await kv.writeSettings(store, path, settings);
-    await readBack(path, () => kv.hasSettings(store, path, settings), signal);
-  } catch (thrown) {
-    const error = toSnapshotError(thrown);
-    const reason = formatMessage(error, path);
-    throw error.reworded({ message: `the value was recovered, but not its metadata: ${reason}` });
-  }
-}
-
-/**
- * A written item is read back repeatedly, because behind a load balancer, a standby can return the previous
- * state for a moment.
- */
-const READ_BACK = { everyMs: 250, timeoutMs: 2_000 };
-
-async function readBack(path: string, isEqual: () => Promise<boolean>, signal: AbortSignal): Promise<void> {
-  const check = async () => (await isEqual()) || undefined;
-  const isConfirmed = await poll(check, READ_BACK, signal).catch((thrown: unknown) => {
-    const error = toSnapshotError(thrown);
-    throw error.reworded({
-      subject: path,
-      message: `was written, but cannot be read back: ${error.message}`,
-    });
-  });
-  if (isConfirmed) return;
-  throw new SnapshotError('check_failed', 'was written, but Vault does not return what the snapshot has', {
-    subject: path,
-    advice: 'check its current state and whether another client writes to it, then run this again',
-  });
 }
 
 /**

@@ -26,10 +26,19 @@ export interface RecoveryRequest {
  * - `missing`: only the snapshot has it.
  * - `destroyed`: only the snapshot has its value, because the current version in Vault was destroyed.
  * - `deleted`: Vault can undelete it.
+ * - `expired`: the snapshot has it, but its time has run out.
  * - `newer`: only the cluster has it.
  * - `gone`: neither has it.
  */
-export type ItemState = 'same' | 'changed' | 'missing' | 'destroyed' | 'deleted' | 'newer' | 'gone';
+export type ItemState =
+  | 'same'
+  | 'changed'
+  | 'missing'
+  | 'destroyed'
+  | 'deleted'
+  | 'expired'
+  | 'newer'
+  | 'gone';
 
 /**
  * The result of comparing one item with the live cluster. An item is a secret, a transit key, a policy or an

@@ -13,8 +13,11 @@ const METADATA = {
   casRequired: 8,
   deleteVersionAfter: 9,
   customMetadata: 10,
+  metadataCasRequired: 400,
 };
-const VERSION_METADATA = { createdTime: 1, deletionTime: 2, destroyed: 3 };
+/** The server sets these by itself: version counters, times, and who has made the last change. */
+const METADATA_BOOKKEEPING = [3, 4, 5, 6, 11, 401];
+const VERSION_METADATA = { createdTime: 1, deletionTime: 2, destroyed: 3, createdBy: 4, deletedBy: 5 };
 const VERSION_VALUE = { json: 1 };
 const MAP_ENTRY = { key: 1, value: 2 };
 const TIME = { seconds: 1, nanoseconds: 2 };
@@ -24,6 +27,8 @@ export interface SecretVersion {
   readonly createdAt: Date;
   /** When the version was deleted. The time is in the future if the version is set to expire. */
   readonly deletedAt: Date | undefined;
+  /** Whether `deletedAt` was set when the version was written, because of `delete_version_after`. */
+  readonly isSetToExpire: boolean;
   readonly isDestroyed: boolean;
 }
 
@@ -61,9 +66,23 @@ export class KvMetadata {
     const settings: Record<string, unknown> = {};
     if (maxVersions) settings.max_versions = maxVersions;
     if (this.#message.number(METADATA.casRequired) === 1) settings.cas_required = true;
+    if (this.#message.number(METADATA.metadataCasRequired) === 1) settings.metadata_cas_required = true;
     if (deleteAfterSeconds) settings.delete_version_after = deleteAfterSeconds;
     if (customEntries.length > 0) settings.custom_metadata = Object.fromEntries(customEntries);
     return settings;
+  }
+
+  /** Names the fields that a newer server has added. Protobuf only stores a field if it is set. */
+  listUnknownFields(): readonly string[] {
+    const inMetadata = this.#message.listOtherFields([...Object.values(METADATA), ...METADATA_BOOKKEEPING]);
+    const inVersions = this.#message
+      .children(METADATA.versions)
+      .flatMap((entry) => entry.child(MAP_ENTRY.value).listOtherFields(Object.values(VERSION_METADATA)));
+    const names = [
+      ...inMetadata.map((field) => `metadata field ${field}`),
+      ...inVersions.map((field) => `version field ${field}`),
+    ];
+    return [...new Set(names)];
   }
 }
 
@@ -75,10 +94,13 @@ export function decodeKvValue(plaintext: Buffer, recordKey: string): string {
 function toSecretVersion(entry: Message): SecretVersion {
   const version = entry.child(MAP_ENTRY.value);
   const { createdTime, deletionTime, destroyed } = VERSION_METADATA;
+  // `delete_version_after` is in whole seconds, so adding it leaves the nanoseconds as they are.
+  const nanosecondsOf = (field: number) => version.child(field).number(TIME.nanoseconds);
   return {
     number: entry.number(MAP_ENTRY.key),
     createdAt: toDate(version.child(createdTime)),
     deletedAt: version.has(deletionTime) ? toDate(version.child(deletionTime)) : undefined,
+    isSetToExpire: version.has(deletionTime) && nanosecondsOf(deletionTime) === nanosecondsOf(createdTime),
     isDestroyed: version.number(destroyed) === 1,
   };
 }
@@ -104,6 +126,10 @@ class Message {
   /** Whether the message has a string or a nested message in this field. */
   has(field: number): boolean {
     return this.#buffers(field).length > 0;
+  }
+
+  listOtherFields(known: readonly number[]): readonly number[] {
+    return this.#fields.map(({ number }) => number).filter((number) => !known.includes(number));
   }
 
   child(field: number): Message {

@@ -9,7 +9,8 @@ import { readValue } from '../archive/archive-contents.ts';
 import { damagedArchiveError } from '../archive/damaged-archive-error.ts';
 import { type Barrier, unknownFormatError } from './barrier.ts';
 
-const MountEntrySchema = v.object({
+/** Unknown fields are kept, so that a recovery notices if it has not brought them back. */
+const MountEntrySchema = v.looseObject({
   uuid: v.string(),
   path: v.string(),
   type: v.string(),
@@ -46,6 +47,11 @@ const NamespaceSchema = v.object({ uuid: v.string(), path: v.string() });
 export interface Mount {
   /** The path of the mount. It includes the namespace and ends with a slash. */
   readonly path: string;
+  /**
+   * The beginning of `path` that is the namespace, which is empty for the root namespace. It is undefined if the
+   * mount was moved later, to a path outside of the namespaces in this snapshot.
+   */
+  readonly namespace: string | undefined;
   /** The type of the engine or auth method. It is `kv` for all versions of KV. */
   readonly type: string;
   /**
@@ -185,6 +191,13 @@ export class MountTable {
     return path === undefined || this.#sealedPaths.has(path) ? undefined : path;
   }
 
+  #findInnermostNamespace(path: string): string | undefined {
+    const enclosing = [...this.namespaces.values()].filter(
+      (namespace) => namespace && path.startsWith(namespace),
+    );
+    return enclosing.sort().at(-1);
+  }
+
   #addMount(entry: MountEntry, key: string, namespacePath: string): void {
     const { namespace, table } = parseTableKey(key);
     const { uuid, backend_aware_uuid: storageId } = entry;
@@ -202,8 +215,10 @@ export class MountTable {
     const isKvV2 = isKv && version === '2';
     if (isKvV2 && typeof storageId !== 'string') throw unknownFormatError(key);
     const kvV2Prefix = isKvV2 ? `${prefix}${storageId}/` : undefined;
+    const laterPath = this.#history.laterPaths.get(uuid) ?? path;
     this.mounts.set(prefix, {
-      path: this.#history.laterPaths.get(uuid) ?? path,
+      path: laterPath,
+      namespace: laterPath === path ? namespacePath : this.#findInnermostNamespace(laterPath),
       type,
       kvV2Prefix,
       prefix,

@@ -9,7 +9,6 @@
 // returns true in that case.
 
 import { createHash } from 'node:crypto';
-import * as v from 'valibot';
 import type { Fields } from '../../base/fields.ts';
 import { Secret } from '../../base/secret.ts';
 import { SnapshotError } from '../../errors.ts';
@@ -18,11 +17,14 @@ import { type Barrier, openBarrier, type SealedArchive, unknownFormatError } fro
 import { replaceKms, type UnsealKeys } from './emergency-kit.ts';
 import { decodeKvValue, KvMetadata, type SecretVersion } from './kv-records.ts';
 import { type Mount, type MountHistory, MountTable } from './mount-table.ts';
+import { PolicyRecordSchema, readPolicySettings } from './policy-record.ts';
 import { findSealedNamespace, formatUnsealCommand } from './sealed-namespaces.ts';
 
 /** A KV secret, a transit key or a policy. */
 export interface StoredSecret {
   readonly kind: 'KV secret' | 'transit key' | 'policy';
+  /** The namespace of its engine or policy, as in `Mount`. */
+  readonly namespace: string | undefined;
   /** A short hash that changes whenever the secret does. */
   readonly fingerprint: string;
   /** The versions of the secret, oldest first. The list is empty except in KV version 2. */
@@ -32,6 +34,8 @@ export interface StoredSecret {
    * out.
    */
   readonly settings: Fields;
+  /** The names of stored fields that this version does not know, and that a recovery would therefore lose. */
+  readonly unknownSettings: readonly string[];
   /**
    * The JSON of a KV secret, the backup of a transit key, or the text of a policy. In KV version 2, this is
    * the value of `version`.
@@ -76,8 +80,6 @@ export interface SecretReaderOptions {
  */
 const SECTION_PREFIX = /^(?:namespaces\/([^/]+)\/)?(?:(core\/)|(?:auth|logical|sys)\/[^/]+\/|.*$)/s;
 
-const PolicySchema = v.object({ Raw: v.string() });
-
 /**
  * A transit engine creates this internal key for importing other keys. The reader skips it, because it
  * encrypts no data, and the API cannot show it as a key.
@@ -97,12 +99,17 @@ interface SecretSection {
   readonly prefix: string;
   /** The path under which users know these secrets, such as `secret/` or `transit/keys/`. */
   readonly folder: string;
+  readonly namespace: string | undefined;
 }
+
+const ITEM_KINDS = { policies: 'policy', 'transit keys': 'transit key', 'kv-v1': 'KV secret' } as const;
+const NO_SETTINGS: Pick<StoredSecret, 'settings' | 'unknownSettings'> = { settings: {}, unknownSettings: [] };
 
 interface KvV2Section {
   readonly kind: 'kv-v2';
   readonly prefix: string;
   readonly mountPath: string;
+  readonly namespace: string | undefined;
   /** `prefix`, followed by the second UUID below which KV version 2 keeps its records. */
   readonly kvV2Prefix: string;
 }
@@ -258,17 +265,18 @@ export class SecretReader {
 
     const namespace = this.#table.findReadableNamespace(namespaceUuid);
     if (prefix.endsWith('sys/policy/') && namespace !== undefined)
-      return { kind: 'policies', prefix, folder: `${namespace}sys/policies/acl/` };
+      return { kind: 'policies', prefix, folder: `${namespace}sys/policies/acl/`, namespace };
 
     const mount = this.#table.mounts.get(prefix);
     if (!mount || !this.#mightContainWanted(mount.path)) return { kind: 'ignored', prefix };
     const { path, type, kvV2Prefix } = mount;
-    if (type === 'transit') return { kind: 'transit keys', prefix, folder: `${path}keys/` };
+    if (type === 'transit')
+      return { kind: 'transit keys', prefix, folder: `${path}keys/`, namespace: mount.namespace };
     const records = this.records.get(path);
     if (type !== 'kv')
       return records ? { kind: 'raw records', prefix, records } : { kind: 'ignored', prefix };
-    if (kvV2Prefix === undefined) return { kind: 'kv-v1', prefix, folder: path };
-    return { kind: 'kv-v2', prefix, mountPath: path, kvV2Prefix };
+    if (kvV2Prefix === undefined) return { kind: 'kv-v1', prefix, folder: path, namespace: mount.namespace };
+    return { kind: 'kv-v2', prefix, mountPath: path, namespace: mount.namespace, kvV2Prefix };
   }
 
   #readRecord(section: Section, key: string, record: Buffer): void {
@@ -303,8 +311,8 @@ export class SecretReader {
   #readPolicy(section: SecretSection, key: string, record: Buffer): void {
     const path = `${section.folder}${nameIn(section, key)}`;
     if (!this.#isWanted(path)) return;
-    const policy = this.#barrier!.openJson(key, readValue(record), PolicySchema);
-    this.#addUnversioned('policy', path, Buffer.from(policy.Raw));
+    const policy = this.#barrier!.openJson(key, readValue(record), PolicyRecordSchema);
+    this.#addUnversioned(section, path, Buffer.from(policy.Raw), readPolicySettings(policy));
   }
 
   /**
@@ -324,16 +332,12 @@ export class SecretReader {
     const policy = this.#decrypt(key, record);
     const archivedKeys = this.#archivedKeys.get(path) ?? null;
     // The JSON is joined as text, because parsing it would round the large numbers of RSA keys.
-    this.#addUnversioned(
-      'transit key',
-      path,
-      Buffer.from(`{"policy":${policy},"archived_keys":${archivedKeys}}`),
-    );
+    this.#addUnversioned(section, path, Buffer.from(`{"policy":${policy},"archived_keys":${archivedKeys}}`));
   }
 
   #readKvV1Secret(section: SecretSection, key: string, record: Buffer): void {
     const path = `${section.folder}${nameIn(section, key)}`;
-    if (this.#isWanted(path)) this.#addUnversioned('KV secret', path, this.#decrypt(key, record));
+    if (this.#isWanted(path)) this.#addUnversioned(section, path, this.#decrypt(key, record));
   }
 
   /**
@@ -359,7 +363,7 @@ export class SecretReader {
     const { onName } = this.#options;
     if (!this.#isWanted(path)) this.#skipUnwantedFolder(section, metadata.name, key);
     else if (onName) onName(path, fingerprintOf(plaintext));
-    else this.#addVersioned(path, metadata, fingerprintOf(plaintext));
+    else this.#addVersioned(section, path, metadata, fingerprintOf(plaintext));
   }
 
   /**
@@ -404,32 +408,44 @@ export class SecretReader {
   }
 
   /** Adds a secret of KV version 2. Its value follows in a later record. */
-  #addVersioned(path: string, metadata: KvMetadata, fingerprint: string): void {
+  #addVersioned({ namespace }: KvV2Section, path: string, metadata: KvMetadata, fingerprint: string): void {
     const versions = metadata.readVersions();
     const version = versions.findLast(({ isDestroyed }) => !isDestroyed);
     const settings = metadata.readSettings();
     const secret: StoredSecret = {
       kind: 'KV secret',
+      namespace,
       fingerprint,
       versions,
       version,
       settings,
+      unknownSettings: metadata.listUnknownFields(),
       value: undefined,
     };
     this.found.set(path, secret);
     if (version) this.#awaitingSalt.set(`${metadata.name}|${version.number}`, secret);
   }
 
-  #addUnversioned(kind: StoredSecret['kind'], path: string, value: Buffer): void {
+  #addUnversioned(
+    { kind, namespace }: SecretSection,
+    path: string,
+    value: Buffer,
+    { settings, unknownSettings } = NO_SETTINGS,
+  ): void {
     const { onName } = this.#options;
-    const fingerprint = fingerprintOf(value);
+    const hasSettings = Object.keys(settings).length > 0;
+    const fingerprint = fingerprintOf(
+      hasSettings ? Buffer.from(JSON.stringify([String(value), settings])) : value,
+    );
     if (onName) onName(path, fingerprint);
     else
       this.found.set(path, {
-        kind,
+        kind: ITEM_KINDS[kind],
+        namespace,
         fingerprint,
         versions: [],
-        settings: {},
+        settings,
+        unknownSettings,
         value: new Secret(String(value)),
       });
   }

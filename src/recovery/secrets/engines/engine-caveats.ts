@@ -1,5 +1,3 @@
-import * as v from 'valibot';
-import { JsonObject } from '../../../base/schema.ts';
 import { formatTime } from '../../../base/units.ts';
 import { unsafeNameError } from '../../../vault/http/request-path.ts';
 import type { Caveat } from '../difference.ts';
@@ -33,7 +31,12 @@ function describeLostChanges(
     return [caveat(`has no older or deleted versions, and nothing written ${since}`, fix)];
   }
   if (type === 'transit')
-    return [caveat(`keys and key versions created ${since} are lost`, 'find the data that needs them')];
+    return [
+      caveat(
+        `keys and key versions created ${since} are lost`,
+        `find the data that needs them, and redo any settings in ${path}config/keys`,
+      ),
+    ];
 
   const lostChanges = caveat(
     `changes ${since} are lost, and deleted entries are back`,
@@ -58,12 +61,10 @@ function describeLostChanges(
   return type === 'database' ? [lostChanges, leases, passwords] : [lostChanges, leases];
 }
 
-/**
- * Returns a warning for each of the mount's settings whose value is an object. Such settings are not
- * restored, because the API does not accept them in the form in which the server stores them.
- */
+/** The API does not accept the lockout settings in the form in which the server stores them. */
 function describeLostSettings({ path, mount }: Engine) {
-  const nested = Object.entries(mount.entry.config ?? {}).filter(([, value]) => v.is(JsonObject, value));
-  const fix = 'tune the engine again';
-  return nested.map(([name]) => ({ subject: path, message: `its ${name} has the default value`, fix }));
+  if (!mount.entry.config?.user_lockout_config) return [];
+  return [
+    { subject: path, message: 'its user_lockout_config has the default value', fix: 'tune the engine again' },
+  ];
 }

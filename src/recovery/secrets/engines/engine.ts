@@ -1,7 +1,7 @@
-import * as v from 'valibot';
-import { JsonObject } from '../../../base/schema.ts';
+import type { Fields } from '../../../base/fields.ts';
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import type { Mount } from '../../../snapshot/barrier/mount-table.ts';
+import { isZeroValue } from '../../../snapshot/barrier/policy-record.ts';
 import { MountTableSchema } from '../../../vault/api.ts';
 import { requestPath } from '../../../vault/http/request-path.ts';
 import type { Call } from '../../../vault/http/server.ts';
@@ -37,6 +37,26 @@ export const ENGINE_POST = { method: 'POST', timeoutMs: ENGINE_TIMEOUT_MS } as c
 const TOKEN_TYPES = ['default', 'service', 'batch', 'default-service', 'default-batch'];
 
 /**
+ * The fields of a mount that are not written back. Every other field is, even if we do not know it. The server
+ * sets these by itself, except for `user_lockout_config`, whose loss is a caveat.
+ */
+const SKIPPED_FIELDS = [
+  'table',
+  'path',
+  'type',
+  'uuid',
+  'backend_aware_uuid',
+  'accessor',
+  'namespace_id',
+  'tainted',
+  'mount_state',
+  'plugin_name',
+  'running_plugin_version',
+  'running_sha256',
+  'user_lockout_config',
+];
+
+/**
  * Splits a path such as `pki/` or `auth/approle/`. `prefix` is `auth/` for an auth method, and otherwise
  * empty. `table` is the API path that lists and enables such mounts.
  */
@@ -65,17 +85,24 @@ export async function readEnabledMounts(access: kv.KvAccess, path: string) {
 }
 
 export async function enableEngine({ ask, namespace }: LiveCluster, path: string, { type, entry }: Mount) {
-  const { description, options, local, seal_wrap, plugin_version } = entry;
   const { name, table } = parseEnginePath(path);
-  const settings = Object.entries(entry.config ?? {}).map(([key, value]) => [key, toApiSetting(key, value)]);
-  // Leave out the settings whose value is an object. The API does not accept them in the form in which the
-  // server stores them.
-  const config = Object.fromEntries(settings.filter(([, value]) => !v.is(JsonObject, value)));
-  const body = { type, description, local, seal_wrap, options: options ?? {}, plugin_version, config };
+  const body = { type, ...toApiSettings(entry) };
   await ask({ ...ENGINE_POST, path: requestPath(`${table}/`, name), namespace, body });
 }
 
-function toApiSetting(key: string, value: unknown): unknown {
+/** Returns the settings of a mount that differ from their defaults, in the form that the API takes. */
+export function toApiSettings({ config, ...entry }: Mount['entry']): Fields & { readonly config: Fields } {
+  const isSetting = ([key, value]: [string, unknown]) => !SKIPPED_FIELDS.includes(key) && !isZeroValue(value);
+  const tuning = Object.entries(config ?? {})
+    .filter(isSetting)
+    .map(([key, value]) => [key, toApiValue(key, value)]);
+  return {
+    ...Object.fromEntries(Object.entries(entry).filter(isSetting)),
+    config: Object.fromEntries(tuning),
+  };
+}
+
+function toApiValue(key: string, value: unknown): unknown {
   if (key === 'token_type') return TOKEN_TYPES[Number(value)];
   // The server stores a TTL in nanoseconds.
   if (key.endsWith('_ttl')) return `${Number(value) / 1e9}s`;

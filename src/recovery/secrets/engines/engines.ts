@@ -5,6 +5,7 @@
 // This file decides whether a disabled engine can come back. `../search/engine-finder.ts` finds it in a snapshot.
 //
 // - `engine.ts` describes an engine, and enables an empty engine.
+// - `engine-settings.ts` reads its settings back.
 // - `engine-access.ts` checks the operator's permissions, and that sys/raw is enabled.
 // - `write-engine.ts` fills a KV or transit engine, and `write-records.ts` fills any other engine.
 // - `engine-trial.ts` rehearses the use of sys/raw in an isolated server first.
@@ -15,9 +16,11 @@ import { writeAuditLog } from '../../host-log.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
+import { findNamespaceMismatch, refuseNamespacePrefix } from '../namespaces.ts';
 import { type Engine, formatDisableCommand, parseEnginePath, readEnabledMounts } from './engine.ts';
 import { requireRawAccess } from './engine-access.ts';
 import { listEngineCaveats } from './engine-caveats.ts';
+import { checkEngineSettings } from './engine-settings.ts';
 import { rehearseEngines } from './engine-trial.ts';
 import { writeEngine } from './write-engine.ts';
 import { INCOMPLETE_INFIX, writeRecords } from './write-records.ts';
@@ -70,6 +73,7 @@ export async function mightBeDisabledEngine(
 
   const isInEnabledEngine = mountPaths.some((mountPath) => path.startsWith(mountPath));
   if (isInEnabledEngine) return false;
+  await refuseNamespacePrefix(live, path);
   // An engine only comes back at its old path, because policies refer to that path.
   if (path !== targetPath)
     throw refuse('is not enabled', 'leave out --to. You can move the engine afterwards');
@@ -82,7 +86,9 @@ export async function checkEngines(
   live: LiveCluster,
   engines: readonly Engine[],
 ): Promise<void> {
-  const rawEngines = engines.filter(needsSysRaw);
+  const rawEngines = engines.filter(
+    (engine) => needsSysRaw(engine) && !findNamespaceMismatch(live, engine.path, engine.mount.namespace),
+  );
   for (const engine of rawEngines) await requireRawAccess(live, engine.path);
   if (rawEngines[0]) await rehearseEngines(recovery, live, rawEngines[0].snapshot, rawEngines);
 }
@@ -94,6 +100,9 @@ export function needsSysRaw({ mount }: Pick<Engine, 'mount'>): boolean {
 /** Returns the difference whose `write` enables the engine again, and fills it. */
 export function planEngine(recovery: Recovery, live: LiveCluster, engine: Engine): Difference {
   const { path, snapshot } = engine;
+  const otherNamespace = findNamespaceMismatch(live, path, engine.mount.namespace);
+  if (otherNamespace) return { path, state: otherNamespace, takenAt: snapshot.takenAt };
+
   const caveats = [...listEngineCaveats(engine, live.program)];
   const needsRaw = needsSysRaw(engine);
   const write = async () => {
@@ -105,6 +114,7 @@ export function planEngine(recovery: Recovery, live: LiveCluster, engine: Engine
       ? await writeRecords(live, engine)
       : await writeEngine(recovery, live, engine);
     for (const caveat of writeCaveats) caveats.push(caveat);
+    caveats.push(...(await checkEngineSettings(live, engine)));
   };
   return {
     path,

@@ -40,8 +40,9 @@ export async function writeEngine(
   }
 }
 
-async function writeIfMissing({ path, state, write }: Difference): Promise<Difference> {
-  if (state !== 'missing' || !write) return { path, state };
+async function writeIfMissing(difference: Difference): Promise<Difference> {
+  const { path, state, write } = difference;
+  if (state !== 'missing' || !write) return difference;
   return { path, state: await write().then(() => 'same' as const, toSnapshotError) };
 }
 
@@ -50,8 +51,8 @@ function isPermanent(error: SnapshotError): boolean {
   return error.code === 'refused' || error.code === 'check_failed' || isNameRejected(error);
 }
 
-function describeSkipped({ path, state }: Difference): readonly Caveat[] {
-  if (state === 'same') return [];
+function describeSkipped({ path, state, caveats = [] }: Difference): readonly Caveat[] {
+  if (state === 'same' || state === 'expired') return caveats;
   if (state instanceof SnapshotError) return [toSkippedCaveat(path, state)];
   const message = 'skipped, because a client has written to it during the recovery';
   return [{ subject: path, code: 'refused', message, fix: 'check its current value' }];

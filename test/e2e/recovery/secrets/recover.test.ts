@@ -445,9 +445,9 @@ describe('recover', () => {
       ['secret/limited/plain', 'missing', 'recovered'],
       ['secret/limited/owned', 'missing', 'failed'],
     ]);
-    const message = expect.stringMatching(/^the value was recovered, but not its metadata: .* status 403/);
+    const message = 'not written, because your token cannot write its metadata';
     expect(result.problems).toMatchObject([{ subject: 'secret/limited/owned', message }]);
-    for (const name of ['plain', 'owned']) expect(await readSecret(`limited/${name}`)).toEqual(DB);
+    expect([await readSecret('limited/plain'), await readSecret('limited/owned')]).toEqual([DB, undefined]);
   });
 
   it('asks for confirmation, and never replaces values that were written in the meantime', async () => {

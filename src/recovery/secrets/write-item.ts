@@ -24,6 +24,8 @@ export interface WantedItem {
 
 /** The expiry of a version is relative to its write, so it moves by as much as that write is delayed. */
 const EXPIRY_TOLERANCE_MS = MINUTE_MS;
+/** An item with less time left counts as expired, because we only know the server's clock to the second. */
+const MIN_LIFETIME_MS = 2_000;
 
 /** Rejects unless Vault then has the item. `current` is what the operator has agreed to replace. */
 export async function writeItem(
@@ -69,7 +71,7 @@ export async function writeItem(
 }
 
 export function hasExpired(live: LiveCluster, expiresAt: Date | undefined): boolean {
-  return expiresAt !== undefined && msUntil(live, expiresAt) <= 0;
+  return expiresAt !== undefined && msUntil(live, expiresAt) < MIN_LIFETIME_MS;
 }
 
 export function adviseOnExpired({ program }: LiveCluster, { kind }: kv.SecretsEngine): string {

@@ -17,9 +17,9 @@ import * as kv from '../../vault/kv.ts';
 import { requireSameKind } from './check-request.ts';
 import { type Caveat, type Difference, describeDeleted, type RecoveryRequest } from './difference.ts';
 import { existsForOperator, type LiveCluster, withNamespace } from './live-cluster.ts';
-import { findNamespaceMismatch } from './namespaces.ts';
 import type { SnapshotSecrets } from './read-secrets.ts';
 import { compareTransitKey, parseKeyBackup } from './transit-key.ts';
+import { findNamespaceMismatch } from './write/namespaces.ts';
 import {
   adviseOnExpired,
   allowsExpiry,
@@ -27,7 +27,7 @@ import {
   readBack,
   type WantedItem,
   writeItem,
-} from './write-item.ts';
+} from './write/write-item.ts';
 
 export async function compareWithLive(
   request: RecoveryRequest,

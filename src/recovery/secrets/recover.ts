@@ -6,7 +6,7 @@
 //
 // This file has the steps, and `src/cli/commands/recover.ts` calls them in this order: `requireAccess`,
 // `findScope`, `searchSnapshots`, and then `writeAll` or `writeWithEngines`. A single KV secret is found in
-// `search/item-finder.ts`, and written by `write-item.ts`.
+// `search/item-finder.ts`, and written by `write/write-item.ts`.
 //
 // - `leader-connection.ts` connects to the leader, and `live-cluster.ts` describes that connection.
 // - `check-request.ts`, `preflight.ts` and `read-capabilities.ts` check paths and permissions before any key
@@ -15,7 +15,7 @@
 //   have forged.
 // - `search/` looks for each item in older and older snapshots.
 // - `compare-with-live.ts` compares items with the cluster. `transit-key.ts` helps it with transit keys, and
-//   `namespaces.ts` keeps each item in its namespace. `difference.ts` has the types of the request and the result.
+//   `write/namespaces.ts` keeps each item in its namespace. `difference.ts` has the types of the request and the result.
 // - `engines/` recovers a whole disabled engine.
 // - `compare-snapshots.ts` compares two snapshots with each other, for the `diff` command.
 

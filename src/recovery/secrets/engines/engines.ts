@@ -16,7 +16,7 @@ import { writeAuditLog } from '../../host-log.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
-import { findNamespaceMismatch, refuseNamespacePrefix } from '../namespaces.ts';
+import { findNamespaceMismatch, refuseNamespacePrefix } from '../write/namespaces.ts';
 import { type Engine, formatDisableCommand, parseEnginePath, readEnabledMounts } from './engine.ts';
 import { requireRawAccess } from './engine-access.ts';
 import { listEngineCaveats } from './engine-caveats.ts';

@@ -194,7 +194,9 @@ describe('"recovered"', () => {
 
   it('is not reported if Vault has not stored the item', async () => {
     const fixture = await loseItems((exchange) =>
-      exchange.method === 'POST' ? exchange.respond(204) : passThrough(exchange),
+      exchange.method === 'POST' && exchange.path !== '/v1/sys/capabilities-self'
+        ? exchange.respond(204)
+        : passThrough(exchange),
     );
     const output = await recover(fixture, ...PATHS);
     expect(resultsOf(output), output.stderr).toEqual(PATHS.map((path) => [path, 'failed']));

@@ -2,12 +2,12 @@
 // an engine in the root namespace. Clients and policies only work with the original, so a recovery only writes
 // to the namespace that an item comes from. It never creates one, because that would not bring back its contents.
 
-import { toShellWord } from '../../base/text/shell-word.ts';
-import { ignoreCodes, SnapshotError } from '../../errors.ts';
-import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
-import { requestPath } from '../../vault/http/request-path.ts';
-import * as kv from '../../vault/kv.ts';
-import { type LiveCluster, withNamespace } from './live-cluster.ts';
+import { toShellWord } from '../../../base/text/shell-word.ts';
+import { ignoreCodes, SnapshotError } from '../../../errors.ts';
+import { BINARY_NAMES } from '../../../vault/cluster-facts.ts';
+import { requestPath } from '../../../vault/http/request-path.ts';
+import * as kv from '../../../vault/kv.ts';
+import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 
 /** Returns a refusal if the snapshot has this path in another namespace than the one that is selected. */
 export function findNamespaceMismatch(

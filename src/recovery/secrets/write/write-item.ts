@@ -1,16 +1,17 @@
-// Writes a KV secret or a policy with its expiry and its settings, and reads all of that back.
+// This folder makes sure that a recovered item is the same as before. `namespaces.ts` keeps it in its namespace.
+// This file writes a KV secret or a policy with its expiry and its settings, and reads all of that back.
 //
 // The API of KV version 2 cannot set when a version expires. The server adds the secret's `delete_version_after`
 // to the time of the write. So that setting first gets the time that is left, then the value is written, and then
 // the settings get their real values.
 
-import type { Fields } from '../../base/fields.ts';
-import { poll } from '../../base/time/clock.ts';
-import { formatTime, MINUTE_MS } from '../../base/units.ts';
-import { formatMessage, SnapshotError, toSnapshotError } from '../../errors.ts';
-import * as kv from '../../vault/kv.ts';
-import type { LiveCluster } from './live-cluster.ts';
-import { readCapabilities } from './read-capabilities.ts';
+import type { Fields } from '../../../base/fields.ts';
+import { poll } from '../../../base/time/clock.ts';
+import { formatTime, MINUTE_MS } from '../../../base/units.ts';
+import { formatMessage, SnapshotError, toSnapshotError } from '../../../errors.ts';
+import * as kv from '../../../vault/kv.ts';
+import type { LiveCluster } from '../live-cluster.ts';
+import { readCapabilities } from '../read-capabilities.ts';
 
 /** A KV secret or a policy, as a recovery has to leave it. */
 export interface WantedItem {
@@ -53,21 +54,15 @@ export async function writeItem(
   if (setsLifetime) await writeWithLifetime(live, store, item, current);
   else await kv.write(store, path, value, current);
 
+  const metadataError = writesSettings ? await writeMetadata(store, path, settings, signal) : undefined;
   const isServed = async () => {
     const served = await kv.readWithVersion(store, path);
-    return kv.isSameValue(served.value, value) && isSameExpiry(served.expiresAt, expiresAt);
+    // Without its metadata, a wrong expiry is no surprise, and the error for the metadata explains more.
+    const hasExpiry = metadataError !== undefined || isSameExpiry(served.expiresAt, expiresAt);
+    return kv.isSameValue(served.value, value) && hasExpiry;
   };
-  try {
-    if (writesSettings) await kv.replaceSettings(store, path, settings);
-  } catch (error) {
-    throw explainLostMetadata(error, path);
-  }
   await readBack(path, isServed, signal);
-  if (!writesSettings) return;
-  const hasSettings = async () => kv.isSameValue(await kv.readSettings(store, path), settings);
-  await readBack(path, hasSettings, signal).catch((error: unknown) => {
-    throw explainLostMetadata(error, path);
-  });
+  if (metadataError) throw metadataError;
 }
 
 export function hasExpired(live: LiveCluster, expiresAt: Date | undefined): boolean {
@@ -135,11 +130,17 @@ async function writeWithLifetime(
   }
 }
 
-function explainLostMetadata(thrown: unknown, path: string): SnapshotError {
-  const error = toSnapshotError(thrown);
-  return error.reworded({
-    message: `the value was recovered, but not its metadata: ${formatMessage(error, path)}`,
-  });
+/** Returns its error instead of throwing it, because that error is only true once the value was read back. */
+async function writeMetadata(store: kv.SecretsEngine, path: string, settings: Fields, signal: AbortSignal) {
+  try {
+    await kv.replaceSettings(store, path, settings);
+    await readBack(path, async () => kv.isSameValue(await kv.readSettings(store, path), settings), signal);
+    return undefined;
+  } catch (thrown) {
+    const error = toSnapshotError(thrown);
+    const reason = formatMessage(error, path);
+    return error.reworded({ message: `the value was recovered, but not its metadata: ${reason}` });
+  }
 }
 
 /**

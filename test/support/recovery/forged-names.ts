@@ -76,7 +76,7 @@ export async function recoverForgedNames(
 
   const uuid = await readUuid();
   const allowed = new RegExp(
-    `^((sys/(internal/ui/mounts/)?(sys/)?(policies/acl/)?|sys/mounts/)?${mount}(-incomplete-\\w+)?|sys/raw/(logical|core/(local-)?mounts)/${uuid})(/|$)`,
+    `^((sys/(internal/ui/mounts/)?(sys/)?(policies/acl/)?|sys/mounts/|sys/namespaces/)?${mount}(-incomplete-\\w+)?|sys/raw/(logical|core/(local-)?mounts)/${uuid})(/|$)`,
   );
   expect(received.length).toBeGreaterThan(0);
   for (const sent of received)

@@ -17,7 +17,11 @@ export const RAFT_ONLY_ADVICE =
 const KNOWN_ERRORS: readonly KnownError[] = [
   [/raft storage is not in use/, 'config_invalid', RAFT_ONLY_ADVICE],
   [/namespace is sealed/, 'vault_sealed', 'unseal the namespace with its own keys: "bao namespace unseal"'],
-  [/namespace not found/, 'vault_error', 'correct the namespace: "bao namespace list" shows all of them'],
+  [
+    /namespace not found/,
+    'vault_error',
+    'correct the namespace: "bao namespace list" shows all of them. If it was deleted, run "bao namespace create"',
+  ],
   [/vault is sealed/i, 'vault_sealed'],
   [/no active vault instance|node is not active|node not active/i, 'vault_no_leader'],
   [/backend is nil/, 'check_failed', 'register the plugin on this node, or use a version that includes it'],
@@ -72,6 +76,7 @@ interface FailedCall {
 export interface ErrorResponse {
   readonly statusCode: number;
   readonly body: unknown;
+  readonly retryAfterMs?: number;
 }
 
 const ErrorListResponse = v.object({ errors: v.array(v.string()) });
@@ -81,6 +86,7 @@ interface VaultErrorOptions {
   readonly path?: string;
   readonly advice?: Advice | undefined;
   readonly cause?: unknown;
+  readonly retryAfterMs?: number;
 }
 
 export function vaultError(code: ErrorCode, fact: string, options: VaultErrorOptions = {}): SnapshotError {
@@ -142,7 +148,7 @@ export function toVaultError(error: unknown, address: string): SnapshotError {
 }
 
 export function toResponseError(
-  { statusCode: status, body }: ErrorResponse,
+  { statusCode: status, body, retryAfterMs = 0 }: ErrorResponse,
   call: FailedCall,
 ): SnapshotError {
   const path = withoutQuery(call.path);
@@ -153,6 +159,7 @@ export function toResponseError(
       path,
       cause: Object.assign(new Error(details), { status, condition }),
       advice,
+      retryAfterMs,
     });
   if (status >= 300 && status < 400) return fail('vault_no_leader', ', redirects to another node');
   if (typeof body === 'string' && body !== '') {

@@ -9,7 +9,7 @@ import { isLeader, removeVault, startEmptyVault, startVault, type VaultOptions }
 import type { VaultNode } from './vault-node.ts';
 
 export interface ClusterOptions
-  extends Pick<VaultOptions, 'shares' | 'threshold' | 'extraConfig' | 'binary'> {
+  extends Pick<VaultOptions, 'shares' | 'threshold' | 'extraConfig' | 'listener' | 'binary'> {
   /** The certificate must contain the addresses of all nodes: 127.0.0.2, 127.0.0.3 and so on. */
   readonly tls?: ServerTls;
   /** Whether the first node runs autopilot. Without it, the other nodes can vote as soon as they join. */

@@ -1,0 +1,60 @@
+// A server as the official Helm charts and OpenBao's operator configure it, but outside of Kubernetes.
+
+import { afterAll } from 'vitest';
+import { Authority } from '../../../support/helpers/certificates.ts';
+import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
+import { removeVault, startEmptyVault, startVault } from '../../../support/servers/vault/vault.ts';
+import { describeRecoveries, directoryForFile, ProfileCluster } from './profile.ts';
+
+const authority = await Authority.create(await directoryForFile());
+const { caFile } = authority;
+const SERVICE_NAME = 'vault.vault.svc';
+const names = [`DNS:${SERVICE_NAME}`, 'IP:127.0.0.1'];
+const certificate = await authority.issue('server', { usage: 'server', names });
+
+const kms = await startVault();
+afterAll(() => removeVault(kms));
+await kms.write('sys/mounts/transit', { type: 'transit' });
+await kms.write('transit/keys/unseal');
+const seal = `seal "transit" {
+  address = "${kms.address}"
+  token = "${kms.rootToken}"
+  mount_path = "transit/"
+  key_name = "unseal"
+  disable_renewal = "true"
+}`;
+
+// OpenBao declares its audit devices in the configuration, and can insist on a post-quantum key exchange.
+const isOpenBao = TESTED_SERVER === OPENBAO;
+const AUDIT_STANZA = `audit "file" "stdout" {
+  options { file_path = "stdout" }
+}`;
+const options = {
+  tls: { ...certificate, caFile },
+  listener: `tls_client_ca_file = "${caFile}"
+    max_request_duration = "90s"
+    tls_min_version = "tls13"
+    ${isOpenBao ? 'tls_key_exchange_preferences = ["X25519MLKEM768"]' : ''}`,
+  extraConfig: `cluster_name = "production"
+    ${isOpenBao ? AUDIT_STANZA : ''}
+    ${seal}`,
+};
+const vault = await startEmptyVault(options);
+afterAll(() => removeVault(vault));
+await vault.initWithKms(5, 3);
+
+const cluster = await ProfileCluster.create({
+  nodes: [vault],
+  seal,
+  startEmptyNode: () => startEmptyVault({ ...options, nodeId: 'new' }),
+  daemonSettings: { tls: { ca_cert: caFile, server_name: SERVICE_NAME } },
+  daemonRole: { token_type: 'batch', token_bound_cidrs: ['127.0.0.1/32'] },
+  operatorRole: { token_num_uses: 200 },
+  async configure(leader) {
+    if (!isOpenBao) await leader.write('sys/audit/stdout', { type: 'file', options: { file_path: 'stdout' } });
+    await leader.write('sys/auth/kubernetes', { type: 'kubernetes' });
+    await leader.write('sys/storage/raft/autopilot/configuration', { cleanup_dead_servers: true, min_quorum: 3 });
+  },
+});
+
+describeRecoveries(cluster);

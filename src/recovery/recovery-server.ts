@@ -19,6 +19,7 @@ import {
 import type { ClusterFacts } from '../snapshot/manifest.ts';
 import * as api from '../vault/api.ts';
 import { describeCluster } from '../vault/cluster-facts.ts';
+import { hasCondition } from '../vault/errors.ts';
 import type { Call, Command, Server } from '../vault/http/server.ts';
 import { replaceRecords } from './sandbox/replace-records.ts';
 import type { Snapshot } from './select/read-snapshot.ts';
@@ -95,8 +96,11 @@ export class RecoveryServer {
     return await this.server.run(command, this.signal);
   }
 
-  async describe(): Promise<ClusterFacts> {
-    return await describeCluster(this.server, this.signal);
+  /** A listener with `redact_version` only shows the version if you pass a valid token. */
+  async describe(token?: Secret): Promise<ClusterFacts> {
+    const facts = await describeCluster(this.server, this.signal);
+    if (facts.server_version !== '' || token === undefined) return facts;
+    return { ...facts, server_version: (await this.run({ ...api.sealStatus(), token })).version };
   }
 
   /**
@@ -173,6 +177,16 @@ export class RecoveryServer {
       // request, too, but its response does not have both this status and Vault's message.
       if (hasCode(error, 'vault_denied') && error.httpStatus === 403) return 'invalid';
       throw error;
+    }
+  }
+
+  /** Like `checkToken`, but for a wrapping token. The lookup needs no permission, and does not use up the token. */
+  async checkWrappingToken(token: Secret): Promise<TokenState> {
+    try {
+      await this.run({ ...api.lookUpWrappingToken(token.reveal()), timeoutMs: POLL_REQUEST_TIMEOUT_MS });
+      return 'valid';
+    } catch (error) {
+      return hasCondition(toExpectedError(error, this.signal), 'invalid wrapping token') ? 'invalid' : 'unknown';
     }
   }
 
@@ -323,6 +337,14 @@ export function extraTimeMsFor({ summary }: Snapshot): number {
 
 async function ignoreUnavailable<Result>(response: Promise<Result>): Promise<Result | undefined> {
   return await ignoreCodes(response, 'vault_unreachable', 'vault_error', 'vault_no_leader', 'vault_sealed');
+}
+
+/**
+ * Returns the version of the server that took the snapshot. If there is no manifest, or if the listener has hidden
+ * the version, this returns the versions of all servers that have been the leader.
+ */
+export function findSourceVersions({ manifest, summary }: Snapshot): readonly string[] {
+  return manifest?.server_version ? [manifest.server_version] : summary.versions;
 }
 
 /**

@@ -156,21 +156,6 @@ export function revokeOwnToken() {
 
 const NonEmptyStringSchema = v.pipe(v.string(), v.nonEmpty());
 
-const NewTokenResponse = v.object({
-  auth: v.object({ client_token: NonEmptyStringSchema, accessor: v.string(), ...LEASE_FIELDS }),
-});
-
-interface TokenSettings {
-  readonly policies: readonly string[];
-  readonly ttl: string;
-  readonly renewable: boolean;
-  readonly display_name: string;
-}
-
-export function createToken(settings: TokenSettings) {
-  return defineCommand(NewTokenResponse, (vault) => vault.tokenCreate(settings));
-}
-
 /**
  * Asks what the request's token can do at this path, such as `read`. A root token has the single capability
  * `root`.
@@ -264,6 +249,16 @@ const RaftConfigurationResponse = v.object({
 
 export function raftConfiguration() {
   return defineCommand(RaftConfigurationResponse, (vault) => vault.read('sys/storage/raft/configuration'));
+}
+
+const WrappedResponse = v.object({
+  wrap_info: v.object({ token: NonEmptyStringSchema, accessor: v.string(), ttl: SecondsSchema }),
+});
+
+/** Requests the raft configuration with response wrapping. So the response only has a new wrapping token. */
+export function wrapRaftConfiguration(ttl: string) {
+  const request = { method: 'GET', path: '/sys/storage/raft/configuration', headers: { 'X-Vault-Wrap-TTL': ttl } };
+  return defineCommand(WrappedResponse, (vault) => vault.request(request));
 }
 
 const AutopilotStateResponse = v.object({

@@ -14,6 +14,9 @@ type KnownError = readonly [pattern: RegExp, code: ErrorCode, advice?: string];
 export const RAFT_ONLY_ADVICE =
   'move the data to raft storage, which has snapshots: see docs/raft-storage.md';
 
+/** OpenBao responds the same way in both cases. Only a changed "default" policy causes the second one. */
+export const DENIED_LOOKUP = 'your token is invalid, or lacks "read" on auth/token/lookup-self';
+
 const KNOWN_ERRORS: readonly KnownError[] = [
   [/raft storage is not in use/, 'config_invalid', RAFT_ONLY_ADVICE],
   [/namespace is sealed/, 'vault_sealed', 'unseal the namespace with its own keys: "bao namespace unseal"'],
@@ -38,6 +41,7 @@ const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
 /** Causes that share their error code with others, but that a caller must tell apart. */
 type Condition =
   | 'invalid token'
+  | 'invalid wrapping token'
   | 'lost version'
   | 'no network'
   | 'not JSON'
@@ -46,6 +50,7 @@ type Condition =
 
 const CONDITIONS: readonly (readonly [pattern: RegExp, Condition])[] = [
   [/invalid token/, 'invalid token'],
+  [/wrapping token is not valid or does not exist/, 'invalid wrapping token'],
   [/could not find version data/, 'lost version'],
   [/could not verify hash file/, 'other seal key'],
   [/\bdial (tcp|udp|unix)\b|network is unreachable|connection refused/i, 'no network'],

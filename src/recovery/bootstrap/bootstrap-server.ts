@@ -18,7 +18,7 @@ import { ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
 import { hasCondition } from '../../vault/errors.ts';
-import { extraTimeMsFor, isOlderVersion, type RecoveryServer } from '../recovery-server.ts';
+import { extraTimeMsFor, findSourceVersions, isOlderVersion, type RecoveryServer } from '../recovery-server.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 import { findLeadingNode } from './peers.ts';
 import {
@@ -112,7 +112,7 @@ export async function bootstrapServer(
   );
 
   if ((await awaitDataState(nodes, temporaryKeys, isFirstRun)) === 'empty') {
-    await checkSoftware(await server.describe());
+    await checkSoftware(await server.describe(temporaryKeys.token));
     await awaitJoiningPeers(nodes, snapshot, temporaryKeys.token);
     await recordSentSnapshot(progressPath, snapshot);
     await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys, { kmsAdvice, progress, print });
@@ -232,11 +232,13 @@ function makeVersionCheck(server: RecoveryServer, snapshot: Snapshot): SoftwareC
  */
 export function findDowngrade(
   server: RecoveryServer,
-  { manifest }: Snapshot,
+  snapshot: Snapshot,
   { product, server_version: version }: ServerSoftware,
 ): SnapshotError | undefined {
-  if (manifest?.product !== product || !isOlderVersion(version, manifest.server_version)) return undefined;
-  const fact = `runs version ${version}, but the snapshot is from ${manifest.server_version}`;
+  if (snapshot.manifest?.product !== product) return undefined;
+  const newerVersion = findSourceVersions(snapshot).findLast((source) => isOlderVersion(version, source));
+  if (newerVersion === undefined) return undefined;
+  const fact = `runs version ${version}, but the snapshot is from ${newerVersion}`;
   return server.makeError('refused', fact, 'upgrade it first');
 }
 

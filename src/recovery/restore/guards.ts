@@ -7,7 +7,7 @@ import { type ErrorCode, SnapshotError } from '../../errors.ts';
 import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
 import { SNAPSHOT_API_PATH } from '../../vault/errors.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
-import { isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
+import { findSourceVersions, isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
 import { readCapabilities } from '../secrets/read-capabilities.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 import { describeOtherCluster, type RestoreTarget } from './target.ts';
@@ -86,9 +86,10 @@ const OTHER_PRODUCT_ADVICE = {
   vault: 'restore it to an OpenBao cluster: Vault cannot open it',
 } as const;
 
-function checkVersion({ summary, manifest, claim }: Snapshot, { cluster }: RestoreTarget): Guard {
+function checkVersion(snapshot: Snapshot, { cluster }: RestoreTarget): Guard {
+  const { summary, claim } = snapshot;
   const { product, server_version: version } = cluster;
-  const snapshotVersions = manifest ? [manifest.server_version] : summary.versions;
+  const snapshotVersions = findSourceVersions(snapshot);
   const otherProduct = [summary.product, claim?.product].find(
     (name) => name !== undefined && name !== product,
   );
@@ -178,7 +179,6 @@ export async function requirePermissions(
     );
   }
 
-  if (await lacks('update', 'auth/token/create')) throw deniedError('update', 'auth/token/create');
   // Only the keys can show which of the two endpoints the restore needs.
   const forcePath = `${SNAPSHOT_API_PATH}-force`;
   const [lacksPlain, lacksForce] = [

@@ -33,30 +33,20 @@ export interface ProofToken {
 
 const PROOF_TOKEN_TTL = '6h';
 
-/** The proof token is a child of the operator's token. Throws if the new token cannot look itself up. */
+/**
+ * The proof token is a wrapping token, because every operator can create one, even with a batch token or
+ * without the "default" policy. It also outlives the operator's token, which might expire during the restore.
+ */
 export async function createProofToken({ server, token }: RestoreTarget): Promise<ProofToken> {
-  const settings = {
-    policies: ['default'],
-    ttl: PROOF_TOKEN_TTL,
-    renewable: false,
-    display_name: 'vault-snapshotd',
-  };
-  const { data: parent } = await server.run({ ...api.lookUpOwnToken(), token });
-  const { auth } = await server.run({ ...api.createToken(settings), token });
-  // The new token expires when its own TTL or its parent's TTL ends, whichever is first. A TTL of 0 is
-  // ignored, because it means that the token never expires, as with a root token.
-  const ttlsInSeconds = [auth.lease_duration, parent.ttl].filter((seconds) => seconds > 0);
+  const { wrap_info: wrapping } = await server.run({ ...api.wrapRaftConfiguration(PROOF_TOKEN_TTL), token });
   const proof = {
-    token: new Secret(auth.client_token),
-    accessor: auth.accessor,
-    expiresAt: new Date(Date.now() + Math.min(...ttlsInSeconds) * 1000),
+    token: new Secret(wrapping.token),
+    accessor: wrapping.accessor,
+    expiresAt: new Date(Date.now() + wrapping.ttl * 1000),
   };
-  if ((await server.checkToken(proof.token)) === 'valid') return proof;
-  throw new SnapshotError('vault_denied', 'a new token cannot look up itself', {
-    subject: server.address,
-    advice:
-      'allow "read" on auth/token/lookup-self in the policy "default": this shows whether the restore worked',
-  });
+  // If something blocks this lookup, the restore must not begin, because its result would stay unknown.
+  await server.run(api.lookUpWrappingToken(wrapping.token));
+  return proof;
 }
 
 /**
@@ -130,7 +120,7 @@ async function awaitOldStateGone(
     await unsealer.unsealIfNeeded();
     const areActive = await Promise.all(nodes.map((node) => node.isActive()));
     const activeNode = nodes.find((_, index) => areActive[index]);
-    const proofState = activeNode ? await activeNode.checkToken(proof.token) : 'unknown';
+    const proofState = activeNode ? await activeNode.checkWrappingToken(proof.token) : 'unknown';
     // A rejected token only proves the restore if the token has not expired, because the old state would
     // reject an expired token, too.
     if (proofState === 'invalid' && new Date() < proof.expiresAt) return 'gone';

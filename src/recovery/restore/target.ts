@@ -14,6 +14,7 @@ import { hasUnknownSeal } from '../../snapshot/archive/unknown-contents.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
+import { DENIED_LOOKUP } from '../../vault/errors.ts';
 import type { RunCommand } from '../../vault/http/server.ts';
 import { findLeader } from '../../vault/leader.ts';
 import type { Recovery } from '../recovery.ts';
@@ -47,10 +48,10 @@ export async function inspectTarget(
   recovery: Recovery,
 ): Promise<RestoreTarget> {
   const run: RunCommand = (command) => server.run({ ...command, token });
-  const cluster = await server.describe();
+  const cluster = await server.describe(token);
   const tokenLookup = await ignoreCodes(run(api.lookUpOwnToken()), 'vault_denied');
   if (tokenLookup === undefined)
-    throw server.makeError('vault_denied', 'your token is invalid', 'check "addr", then log in');
+    throw server.makeError('vault_denied', DENIED_LOOKUP, 'check "addr", then log in');
 
   const { appliedIndex } = await findLeader([server.server], systemClock, server.signal);
   const nodes = (await run(api.raftConfiguration())).data.config.servers;

@@ -26,6 +26,7 @@ import { NEVER_ABORTED } from '../../base/async/timeout.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount } from '../../base/units.ts';
 import { ignoreCodes, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
+import { DENIED_LOOKUP } from '../../vault/errors.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { type SafetySnapshotRequest, saveCurrentState } from '../restore/safety-snapshot.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
@@ -36,8 +37,8 @@ import { requireEngineAccess } from './engines/engine-access.ts';
 import { mightBeDisabledEngine } from './engines/engines.ts';
 import type { LiveCluster } from './live-cluster.ts';
 
-export async function requireAccess({ server, ask, namespace, program }: LiveCluster): Promise<void> {
-  const { server_version: version, product } = await server.describe();
+export async function requireAccess({ server, token, ask, namespace, program }: LiveCluster): Promise<void> {
+  const { server_version: version, product } = await server.describe(token);
   if (version.includes('+ent'))
     throw new SnapshotError('refused', 'cannot read snapshots from Vault Enterprise without a server', {
       advice: 'run "vault-snapshotd shell" and copy the secrets from there',
@@ -53,7 +54,7 @@ export async function requireAccess({ server, ask, namespace, program }: LiveClu
     const lookup = ask({ path: 'auth/token/lookup-self', namespace: lookupNamespace });
     if (await ignoreCodes(lookup, 'vault_denied')) return;
   }
-  throw new SnapshotError('vault_denied', 'your token is invalid', {
+  throw new SnapshotError('vault_denied', DENIED_LOOKUP, {
     subject: server.address,
     advice: `log in with "${program} login", or set VAULT_TOKEN`,
   });

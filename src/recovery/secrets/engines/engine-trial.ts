@@ -38,7 +38,7 @@ export async function rehearseEngines(
   snapshot: Snapshot,
   engines: readonly Engine[],
 ): Promise<void> {
-  const { product, server_version: clusterVersion } = await live.server.describe();
+  const { product, server_version: clusterVersion } = await live.server.describe(live.token);
   let bytes = 0;
   for (const { records } of engines) for (const record of records.values()) bytes += record.length;
   const { servers } = snapshot.summary.meta;

@@ -79,11 +79,10 @@ describe('restore with a single server', () => {
     const allowRead = 'path "sys/*" { capabilities = ["read"] }';
     expect(await dryRunWith(allowRead)).toMatchObject({
       code: 77,
-      problems: [{ message: expect.stringContaining('your token lacks "update" on auth/token/create') }],
+      problems: [{ message: expect.stringContaining('your token lacks "update" on sys/storage/raft/snapshot') }],
     });
 
     const allowRestore = `${allowRead}
-      path "auth/token/create" { capabilities = ["update"] }
       path "sys/storage/raft/snapshot" { capabilities = ["read", "update"] }`;
     const allowed = await dryRunWith(allowRestore);
     expect(allowed.code, allowed.stderr).toBe(0);
@@ -99,7 +98,7 @@ describe('restore with a single server', () => {
     const args = ['restore', '--json', '--config', fixture.config, '--confirm', clusterName];
     expect(await fixture.call(args, { VAULT_TOKEN })).toMatchObject({
       code: 77,
-      problems: [{ message: expect.stringContaining('your token lacks "update" on auth/token/create') }],
+      problems: [{ message: expect.stringContaining('your token lacks "update" on sys/storage/raft/snapshot') }],
     });
     expect((await readdir(fixture.destination)).filter((file) => file.endsWith('.snap'))).toEqual([name]);
   });

@@ -76,7 +76,7 @@ describe('restore', () => {
   it('reports a missing permission', async () => {
     const token = await createToken(node, {}, 'path "sys/*" { capabilities = ["read"] }', 'read-only');
     const terminal = startInTerminal(await prepareHost(), ['restore'], token);
-    await expectExitBeforeKeys(terminal, 'your token lacks "update" on auth/token/create', 77);
+    await expectExitBeforeKeys(terminal, 'your token lacks "update" on sys/storage/raft/snapshot', 77);
   });
 
   it('reports a wrong cluster name', async () => {

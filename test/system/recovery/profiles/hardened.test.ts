@@ -50,7 +50,7 @@ const cluster = await ProfileCluster.create({
   daemonRole: ONLY_THIS_HOST,
   operatorRole: ONLY_THIS_HOST,
   async configure(leader) {
-    await leader.write('sys/audit/file', { type: 'file', options: { file_path: join(directory, 'audit.log') } });
+    await leader.write('sys/audit/disk', { type: 'file', options: { file_path: join(directory, 'audit.log') } });
     await leader.write('sys/audit/socket', { type: 'socket', options: { address: auditSocket, socket_type: 'unix' } });
     await leader.write('secret/config', { cas_required: true, max_versions: 2 });
     await leader.write('sys/rotate');
@@ -78,7 +78,7 @@ it("says what to change if login MFA also applies to the daemon's role", async (
   await send(vault, 'DELETE', enforcement, undefined, token);
 
   expect(code).not.toBe(0);
-  expect(problems).toMatchObject([{ fix: 'exempt this role from the MFA login enforcement' }]);
+  expect(problems[0]?.fix).toBe('exempt this role from the MFA login enforcement');
 });
 
 describeRecoveries(cluster);

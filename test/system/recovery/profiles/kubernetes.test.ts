@@ -31,6 +31,8 @@ const AUDIT_STANZA = `audit "file" "stdout" {
 }`;
 const options = {
   tls: { ...certificate, caFile },
+  // Vault 1.21 can deadlock if autopilot runs during a restore.
+  hasAutopilot: isOpenBao,
   listener: `tls_client_ca_file = "${caFile}"
     max_request_duration = "90s"
     tls_min_version = "tls13"
@@ -51,9 +53,10 @@ const cluster = await ProfileCluster.create({
   daemonRole: { token_type: 'batch', token_bound_cidrs: ['127.0.0.1/32'] },
   operatorRole: { token_num_uses: 200 },
   async configure(leader) {
-    if (!isOpenBao) await leader.write('sys/audit/stdout', { type: 'file', options: { file_path: 'stdout' } });
+    if (isOpenBao)
+      await leader.write('sys/storage/raft/autopilot/configuration', { cleanup_dead_servers: true, min_quorum: 3 });
+    else await leader.write('sys/audit/stdout', { type: 'file', options: { file_path: 'stdout' } });
     await leader.write('sys/auth/kubernetes', { type: 'kubernetes' });
-    await leader.write('sys/storage/raft/autopilot/configuration', { cleanup_dead_servers: true, min_quorum: 3 });
   },
 });
 

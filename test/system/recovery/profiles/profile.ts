@@ -27,6 +27,8 @@ export interface Profile {
   startEmptyNode(): Promise<VaultNode>;
   /** Applies the settings that Vault stores. The engine `secret/` and the AppRole auth method exist by then. */
   configure(leader: VaultNode): Promise<void>;
+  /** What the policies of the daemon and the operator need for this profile. */
+  readonly extraRules?: string;
   /** Additional fields of the daemon's AppRole. */
   readonly daemonRole?: Settings;
   /** Additional fields of the operator's AppRole. */
@@ -37,11 +39,17 @@ export interface Profile {
   readonly seal?: string;
 }
 
-const readPage = (name: string) => readFileSync(join(ROOT, 'docs', name), 'utf8');
-const [, PERMISSIONS_SECTION = ''] = readPage('prepare-recovery.md').split(/^## \d\. Give yourself permission$/m);
-const OPERATOR_POLICY = [...PERMISSIONS_SECTION.matchAll(/```hcl\n([^`]+)```/g)].map(([, rules]) => rules).join('');
+export const DAEMON_POLICY = readFileSync(join(ROOT, 'docs/policy.hcl'), 'utf8');
+export const OPERATOR_POLICY = readRules('prepare-recovery.md', 'Give yourself permission');
 const ADMIN_POLICY = 'path "*" { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }';
 const SECRET_NAMES = ['api', 'cache', 'db', 'mail', 'queue', 'search'];
+
+/** Returns all HCL in one section of a page of the documentation. */
+export function readRules(page: string, title: string): string {
+  const sections = readFileSync(join(ROOT, 'docs', page), 'utf8').split(/^## /m);
+  const section = sections.find((text) => text.split('\n', 1)[0]?.endsWith(title)) ?? '';
+  return [...section.matchAll(/```hcl\n([^`]+)```/g)].map(([, rules]) => rules).join('');
+}
 
 /** Creates a directory that is removed after the last test of the file. */
 export async function directoryForFile(): Promise<string> {
@@ -64,9 +72,10 @@ export class ProfileCluster {
 
   static async create(profile: Profile): Promise<ProfileCluster> {
     const [leader] = profile.nodes;
+    const { extraRules = '' } = profile;
     await leader.write('sys/mounts/secret', { type: 'kv', options: { version: '2' } });
-    const daemon = { role: 'vault-snapshotd', policy: readPage('policy.hcl'), settings: { ...profile.daemonRole } };
-    const operator = { role: 'operator', policy: OPERATOR_POLICY, settings: { ...profile.operatorRole } };
+    const daemon = { role: 'vault-snapshotd', policy: `${DAEMON_POLICY}${extraRules}`, settings: { ...profile.daemonRole } };
+    const operator = { role: 'operator', policy: `${OPERATOR_POLICY}${extraRules}`, settings: { ...profile.operatorRole } };
     const roles = {
       admin: await appRole(leader, { role: 'admin', policy: ADMIN_POLICY }),
       daemon: await appRole(leader, daemon),

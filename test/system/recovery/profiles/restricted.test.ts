@@ -1,9 +1,10 @@
 // A cluster of three nodes that is shared by many teams, so it limits what each client can do and see.
 
 import { afterAll, expect, it } from 'vitest';
+import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { startCluster } from '../../../support/servers/vault/cluster.ts';
 import { startEmptyVault } from '../../../support/servers/vault/vault.ts';
-import { describeRecoveries, expectSuccess, ProfileCluster } from './profile.ts';
+import { DAEMON_POLICY, describeRecoveries, expectSuccess, OPERATOR_POLICY, ProfileCluster, readRules, send } from './profile.ts';
 
 const options = {
   listener: `max_request_size = 16384
@@ -11,10 +12,7 @@ const options = {
     max_json_depth = 16
     max_json_string_value_length = 16384
     max_json_object_entry_count = 100
-    max_json_array_element_count = 100
-    redact_addresses = true
-    redact_cluster_name = true
-    redact_version = true`,
+    max_json_array_element_count = 100`,
   extraConfig: 'raw_storage_endpoint = true',
 };
 const servers = await startCluster(3, { ...options, leaderHasAutopilot: false });
@@ -25,6 +23,7 @@ const standbys = await servers.followers();
 const cluster = await ProfileCluster.create({
   nodes: [leader, ...standbys],
   startEmptyNode: () => startEmptyVault({ ...options, nodeId: 'new' }),
+  extraRules: readRules('production-settings.md', 'If you have changed the `default` policy'),
   daemonRole: { token_num_uses: 10 },
   operatorRole: { token_type: 'batch' },
   async configure() {
@@ -49,15 +48,34 @@ it('recovers a disabled PKI engine', async () => {
   expect(await cluster.administer('GET', 'pki/cert/ca')).toMatchObject({ certificate });
 });
 
-it('recovers a secret if "addr" is a standby', async () => {
+it.each([
+  ['recover', ['recover', 'secret/team/db', '--yes']],
+  ['restore', ['restore', '--dry-run']],
+])('names the rule that "%s" lacks if the token relies on the "default" policy', async (_, args) => {
   const host = await cluster.prepareHost();
-  await cluster.writePassword('standby', 'lost');
   await host.take();
-  await cluster.administer('DELETE', 'secret/metadata/team/standby');
-  const standbyHost = await cluster.prepareHost({ addr: standbys[0]?.address, local_storage: { path: host.destination } });
+  await cluster.administer('POST', 'sys/policies/acl/narrow', { policy: OPERATOR_POLICY });
+  const creation = { policies: ['narrow'] };
+  const { auth } = await send(leader, 'POST', 'auth/token/create', creation, await cluster.logIn('admin'));
 
-  const args = ['recover', 'secret/team/standby', '--keys', host.keys, '--yes'];
-  expectSuccess(await standbyHost.run(args, await cluster.logIn('operator')));
+  const { code, problems } = await host.run([...args, '--keys', host.keys], Object(auth).client_token);
+
+  expect(code).toBe(77);
+  expect(problems[0]?.message).toContain('lacks "read" on auth/token/lookup-self');
+});
+
+it('takes a snapshot without the rules of the "default" policy, and "check" says which one it needs', async () => {
+  const host = await cluster.prepareHost();
+  const path = 'sys/policies/acl/vault-snapshotd';
+  const { policy } = await cluster.administer('GET', path);
+  await cluster.administer('POST', path, { policy: DAEMON_POLICY });
+  onTestFinished(async () => void (await cluster.administer('POST', path, { policy })));
+
+  await host.take();
+  const checked = await host.runAsDaemon('check');
+
+  expect(checked.code).not.toBe(0);
+  expect(JSON.stringify(checked)).toContain('add a policy to the token that allows this on sys/capabilities-self');
 });
 
 describeRecoveries(cluster);

@@ -28,9 +28,8 @@ const cluster = await ProfileCluster.create({
   operatorRole: { token_type: 'batch' },
   async configure() {
     await leader.write('sys/policies/acl/default', { policy: 'path "cubbyhole/*" { capabilities = ["read"] }' });
-    await leader.write('sys/quotas/config', { enable_rate_limit_response_headers: true });
-    await leader.write('sys/quotas/rate-limit/secret', { path: 'secret/', rate: 5, block_interval: '2s' });
-    await leader.write('sys/quotas/rate-limit/global', { rate: 10, block_interval: '2s' });
+    await leader.write('sys/quotas/rate-limit/secret', { path: 'secret/data/team/*', rate: 4, block_interval: '2s' });
+    await leader.write('sys/quotas/rate-limit/global', { rate: 1000, block_interval: '2s' });
   },
 });
 
@@ -76,6 +75,21 @@ it('takes a snapshot without the rules of the "default" policy, and "check" says
 
   expect(checked.code).not.toBe(0);
   expect(JSON.stringify(checked)).toContain('add a policy to the token that allows this on sys/capabilities-self');
+});
+
+it('takes a snapshot despite a used-up quota, once the operator has followed the advice', async () => {
+  const host = await cluster.prepareHost();
+  const quota = 'sys/quotas/rate-limit/snapshots';
+  const path = 'sys/storage/raft/snapshot';
+  await cluster.administer('POST', quota, { path, rate: 1, interval: '1h' });
+  onTestFinished(async () => void (await cluster.administer('DELETE', quota)));
+  await host.take();
+
+  const { problems } = await host.runAsDaemon('--once');
+  expect(problems[0]?.fix).toContain('add this path to "rate_limit_exempt_paths" in sys/quotas/config');
+
+  await cluster.administer('POST', 'sys/quotas/config', { rate_limit_exempt_paths: [path] });
+  await host.take();
 });
 
 describeRecoveries(cluster);

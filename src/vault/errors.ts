@@ -77,6 +77,7 @@ interface FailedCall {
 export interface ErrorResponse {
   readonly statusCode: number;
   readonly body: unknown;
+  readonly retryAfterMs?: number;
 }
 
 const ErrorListResponse = v.object({ errors: v.array(v.string()) });
@@ -86,6 +87,7 @@ interface VaultErrorOptions {
   readonly path?: string;
   readonly advice?: Advice | undefined;
   readonly cause?: unknown;
+  readonly retryAfterMs?: number;
 }
 
 export function vaultError(code: ErrorCode, fact: string, options: VaultErrorOptions = {}): SnapshotError {
@@ -147,7 +149,7 @@ export function toVaultError(error: unknown, address: string): SnapshotError {
 }
 
 export function toResponseError(
-  { statusCode: status, body }: ErrorResponse,
+  { statusCode: status, body, retryAfterMs = 0 }: ErrorResponse,
   call: FailedCall,
 ): SnapshotError {
   const path = withoutQuery(call.path);
@@ -158,6 +160,7 @@ export function toResponseError(
       path,
       cause: Object.assign(new Error(details), { status, condition }),
       advice,
+      retryAfterMs,
     });
   if (status >= 300 && status < 400) return fail('vault_no_leader', ', redirects to another node');
   if (typeof body === 'string' && body !== '') {

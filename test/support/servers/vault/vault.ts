@@ -40,6 +40,7 @@ export interface VaultOptions {
   readonly autopilotUpdateInterval?: string | undefined;
   readonly extraConfig?: string;
   readonly listener?: string;
+  readonly storage?: string;
   /** The path of the server binary. By default, it is that of `TESTED_SERVER`. */
   readonly binary?: string;
   readonly env?: NodeJS.ProcessEnv;
@@ -72,6 +73,7 @@ export async function startEmptyVault(options: VaultOptions = {}): Promise<Vault
     ip,
     port: port ?? freePort,
     clusterPort,
+    storage: options.storage,
     tls,
     performanceMultiplier,
     autopilotUpdateInterval,

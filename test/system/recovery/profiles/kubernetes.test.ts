@@ -1,10 +1,10 @@
 // A server as the official Helm charts and OpenBao's operator configure it, but outside of Kubernetes.
 
-import { afterAll } from 'vitest';
+import { afterAll, expect, it } from 'vitest';
 import { Authority } from '../../../support/helpers/certificates.ts';
 import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startEmptyVault, startVault } from '../../../support/servers/vault/vault.ts';
-import { describeRecoveries, directoryForFile, ProfileCluster } from './profile.ts';
+import { describeRecoveries, directoryForFile, expectSuccess, ProfileCluster } from './profile.ts';
 
 const authority = await Authority.create(await directoryForFile());
 const { caFile } = authority;
@@ -33,6 +33,7 @@ const options = {
   tls: { ...certificate, caFile },
   // Vault 1.21 can deadlock if autopilot runs during a restore.
   hasAutopilot: isOpenBao,
+  storage: 'max_entry_size = 4194304',
   listener: `tls_client_ca_file = "${caFile}"
     max_request_duration = "90s"
     tls_min_version = "tls13"
@@ -59,5 +60,35 @@ const cluster = await ProfileCluster.create({
     await leader.write('sys/auth/kubernetes', { type: 'kubernetes' });
   },
 });
+
+it("recovers a secret that is larger than raft's default limit", async () => {
+  const host = await cluster.prepareHost();
+  const data = { first: 'a'.repeat(900_000), second: 'b'.repeat(900_000) };
+  await cluster.administer('POST', 'secret/data/team/large', { data });
+  await host.take();
+  await cluster.administer('DELETE', 'secret/metadata/team/large');
+
+  const args = ['recover', 'secret/team/large', '--keys', host.keys, '--yes'];
+  expectSuccess(await host.run(args, await cluster.logIn('operator')));
+
+  expect((await cluster.administer('GET', 'secret/data/team/large')).data).toEqual(data);
+});
+
+it.each(['token_bound_cidrs', 'secret_id_bound_cidrs'])(
+  'says which address to allow if %s locks a drill without keys out',
+  async (field) => {
+    const role = 'auth/approle/role/drill';
+    await cluster.administer('POST', role, { token_policies: ['vault-snapshotd'], [field]: ['10.0.0.0/8'] });
+    const { role_id } = await cluster.administer('GET', `${role}/role-id`);
+    const { secret_id } = await cluster.administer('POST', `${role}/secret-id`);
+    const host = await cluster.prepareHost({}, { role_id, secret_id });
+    await host.take();
+    await cluster.administer('DELETE', role);
+
+    const { code, problems, rows, stderr } = await host.run(['drill']);
+
+    expect(JSON.stringify({code, problems, rows, stderr})).toContain('127.0.0.1/32');
+  },
+);
 
 describeRecoveries(cluster);

@@ -111,7 +111,7 @@ export class ProfileCluster {
   }
 
   /** Prepares a host with the daemon's configuration, and one for recoveries. `changes` apply to both. */
-  async prepareHost(changes: Settings = {}) {
+  async prepareHost(changes: Settings = {}, drillSettings: Settings = {}) {
     const { nodes, daemonSettings, seal } = this.profile;
     const fixture = await createRecoveryFixture(this.leader);
     const { directory, destination, state } = fixture;
@@ -130,7 +130,7 @@ export class ProfileCluster {
       ...changes,
     };
     const daemonConfig = await save('daemon.json', JSON.stringify(settings));
-    const drill = { server: this.leader.settings.binary, seal_file: seal && (await save('seal.hcl', seal)) };
+    const drill = { server: this.leader.settings.binary, seal_file: seal && (await save('seal.hcl', seal)), ...drillSettings };
     const config = await save('recoveries.json', JSON.stringify({ base: daemonConfig, drill }));
 
     const runAsDaemon = (...args: readonly string[]) =>

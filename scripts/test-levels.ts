@@ -31,6 +31,7 @@ export const CI_VAULT_TESTS = [
   'test/system/disks/shared-disk.test.ts',
   'test/system/recovery/drill.test.ts',
   'test/system/recovery/aws-kms.test.ts',
+  'test/system/recovery/profiles/hardened.test.ts',
 ];
 
 /** `npm run test:full` runs all tests on OpenBao, and then these folders and files on HashiCorp Vault. */
@@ -56,3 +57,6 @@ export const FULL_VAULT_TESTS = [
   'test/endurance/memory',
   'test/endurance/recovery/',
 ];
+
+/** At its end, `npm run test:full` runs these folders on Vault 2.0, unless it was given paths. */
+export const FULL_VAULT_2_TESTS = ['test/system/recovery/profiles/'];

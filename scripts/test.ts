@@ -1,6 +1,6 @@
 import { parseCLI } from 'vitest/node';
 import { runNode } from './run.ts';
-import { FULL_VAULT_TESTS, NPM_TEST_FOLDERS } from './test-levels.ts';
+import { FULL_VAULT_2_TESTS, FULL_VAULT_TESTS, NPM_TEST_FOLDERS } from './test-levels.ts';
 
 const VITEST = ['node_modules/vitest/vitest.mjs', 'run'];
 
@@ -39,7 +39,14 @@ async function main(args: readonly string[]): Promise<number> {
     return setupFailure;
   }
 
-  if (isFull) return await runEverything(vitestArgs, withDefaultPaths(FULL_VAULT_TESTS));
+  if (isFull) {
+    const codes = [
+      await runFullOn('openbao', vitestArgs),
+      await runFullOn('vault', withDefaultPaths(FULL_VAULT_TESTS)),
+      paths.length > 0 ? 0 : await runFullOn('vault-2', withDefaultPaths(FULL_VAULT_2_TESTS)),
+    ];
+    return codes.find((code) => code !== 0) ?? 0;
+  }
   if (isOnDebian) return await runNode([...VITEST, '--project=!nightly', ...vitestArgs]);
   return await runNode([...VITEST, '--project=quick*', ...withDefaultPaths(NPM_TEST_FOLDERS)]);
 }
@@ -50,15 +57,10 @@ function refusePath(path: string, command: string): number {
   return 2;
 }
 
-async function runEverything(openBaoArgs: readonly string[], vaultArgs: readonly string[]): Promise<number> {
-  // Some tests only run a sample of their cases. This variable makes that sample larger.
-  const env = { VAULT_SNAPSHOTD_TEST_FULL: '1' };
-  const openBaoCode = await runNode([...VITEST, ...openBaoArgs], env);
-  const vaultCode = await runNode([...VITEST, ...vaultArgs], {
-    ...env,
-    VAULT_SNAPSHOTD_TEST_SERVER: 'vault',
-  });
-  return vaultCode || openBaoCode;
+async function runFullOn(server: string, args: readonly string[]): Promise<number> {
+  // Some tests only run a sample of their cases. The first variable makes that sample larger.
+  const env = { VAULT_SNAPSHOTD_TEST_FULL: '1', VAULT_SNAPSHOTD_TEST_SERVER: server };
+  return await runNode([...VITEST, ...args], env);
 }
 
 process.exitCode = await main(process.argv.slice(2));

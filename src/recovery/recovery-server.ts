@@ -195,7 +195,9 @@ export class RecoveryServer {
       await this.run({ ...api.lookUpWrappingToken(token.reveal()), timeoutMs: POLL_REQUEST_TIMEOUT_MS });
       return 'valid';
     } catch (error) {
-      return hasCondition(toExpectedError(error, this.signal), 'invalid wrapping token') ? 'invalid' : 'unknown';
+      return hasCondition(toExpectedError(error, this.signal), 'invalid wrapping token')
+        ? 'invalid'
+        : 'unknown';
     }
   }
 

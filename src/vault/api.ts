@@ -257,7 +257,11 @@ const WrappedResponse = v.object({
 
 /** Requests the raft configuration with response wrapping. So the response only has a new wrapping token. */
 export function wrapRaftConfiguration(ttl: string) {
-  const request = { method: 'GET', path: '/sys/storage/raft/configuration', headers: { 'X-Vault-Wrap-TTL': ttl } };
+  const request = {
+    method: 'GET',
+    path: '/sys/storage/raft/configuration',
+    headers: { 'X-Vault-Wrap-TTL': ttl },
+  };
   return defineCommand(WrappedResponse, (vault) => vault.request(request));
 }
 

@@ -25,7 +25,11 @@ const KNOWN_ERRORS: readonly KnownError[] = [
   [/no active vault instance|node is not active|node not active/i, 'vault_no_leader'],
   [/backend is nil/, 'check_failed', 'register the plugin on this node, or use a version that includes it'],
   [/invalid token/, 'vault_denied', 'replace the token: it has expired or was revoked'],
-  [/rate limit/, 'vault_error', "exempt this host's IP address from the rate limit quota"],
+  [
+    /rate limit/,
+    'vault_error',
+    'raise the quota, or add this path to "rate_limit_exempt_paths" in sys/quotas/config',
+  ],
   [/check-and-set parameter/, 'vault_conflict'],
   [/missing client token/, 'vault_denied', 'configure credentials, such as "role_id" and "secret_id"'],
 ];

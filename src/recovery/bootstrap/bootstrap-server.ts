@@ -18,7 +18,12 @@ import { ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
 import { hasCondition } from '../../vault/errors.ts';
-import { extraTimeMsFor, findSourceVersions, isOlderVersion, type RecoveryServer } from '../recovery-server.ts';
+import {
+  extraTimeMsFor,
+  findSourceVersions,
+  isOlderVersion,
+  type RecoveryServer,
+} from '../recovery-server.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 import { findLeadingNode } from './peers.ts';
 import {

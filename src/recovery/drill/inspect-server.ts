@@ -14,6 +14,12 @@ import {
 import type { DrillFindings } from './drill-result.ts';
 import { describeSealedCanary, describeUncheckedNamespace } from './sealed-namespaces.ts';
 
+/** A login with such a role succeeds, and only the requests after it are denied. */
+const UNUSABLE_TOKEN_WARNING = {
+  message: 'the token of the drill cannot look itself up',
+  fix: 'if its role has "token_bound_cidrs", add 127.0.0.1/32. It applies from the next snapshot',
+};
+
 interface RestoredServer {
   readonly recovery: Recovery;
   readonly snapshot: Snapshot;
@@ -33,6 +39,7 @@ export async function inspectRestoredServer(
   const { recovery, snapshot, server, token } = restored;
   const { values } = recovery.loaded;
   const { product, server_version: version } = await server.describe();
+  if ((await server.checkToken(token)) === 'invalid') problems.push(UNUSABLE_TOKEN_WARNING);
 
   const { mountCount, brokenMounts, uncheckedWarnings, sealedNamespaces } = await recovery.progress.track(
     'checking the mounts',

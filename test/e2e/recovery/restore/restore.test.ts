@@ -79,7 +79,9 @@ describe('restore with a single server', () => {
     const allowRead = 'path "sys/*" { capabilities = ["read"] }';
     expect(await dryRunWith(allowRead)).toMatchObject({
       code: 77,
-      problems: [{ message: expect.stringContaining('your token lacks "update" on sys/storage/raft/snapshot') }],
+      problems: [
+        { message: expect.stringContaining('your token lacks "update" on sys/storage/raft/snapshot') },
+      ],
     });
 
     const allowRestore = `${allowRead}
@@ -98,7 +100,9 @@ describe('restore with a single server', () => {
     const args = ['restore', '--json', '--config', fixture.config, '--confirm', clusterName];
     expect(await fixture.call(args, { VAULT_TOKEN })).toMatchObject({
       code: 77,
-      problems: [{ message: expect.stringContaining('your token lacks "update" on sys/storage/raft/snapshot') }],
+      problems: [
+        { message: expect.stringContaining('your token lacks "update" on sys/storage/raft/snapshot') },
+      ],
     });
     expect((await readdir(fixture.destination)).filter((file) => file.endsWith('.snap'))).toEqual([name]);
   });

@@ -50,8 +50,14 @@ const cluster = await ProfileCluster.create({
   daemonRole: ONLY_THIS_HOST,
   operatorRole: ONLY_THIS_HOST,
   async configure(leader) {
-    await leader.write('sys/audit/disk', { type: 'file', options: { file_path: join(directory, 'audit.log') } });
-    await leader.write('sys/audit/socket', { type: 'socket', options: { address: auditSocket, socket_type: 'unix' } });
+    await leader.write('sys/audit/disk', {
+      type: 'file',
+      options: { file_path: join(directory, 'audit.log') },
+    });
+    await leader.write('sys/audit/socket', {
+      type: 'socket',
+      options: { address: auditSocket, socket_type: 'unix' },
+    });
     await leader.write('secret/config', { cas_required: true, max_versions: 2 });
     await leader.write('sys/rotate');
     await leader.write('sys/auth/userpass', { type: 'userpass' });
@@ -63,7 +69,13 @@ const cluster = await ProfileCluster.create({
 });
 
 async function createMfaMethod(leader: VaultNode): Promise<string> {
-  const { data } = await send(leader, 'POST', 'identity/mfa/method/totp', { issuer: 'acme' }, leader.rootToken);
+  const { data } = await send(
+    leader,
+    'POST',
+    'identity/mfa/method/totp',
+    { issuer: 'acme' },
+    leader.rootToken,
+  );
   return (data as { readonly method_id: string }).method_id;
 }
 

@@ -1,4 +1,5 @@
-// A server as the official Helm charts and OpenBao's operator configure it, but outside of Kubernetes.
+// A server as the official Helm charts and OpenBao's operator configure it, but outside of Kubernetes. It also
+// has the settings that only matter with auto-unseal, or that contradict the other profiles.
 
 import { afterAll, expect, it } from 'vitest';
 import { Authority } from '../../../support/helpers/certificates.ts';
@@ -51,11 +52,18 @@ const cluster = await ProfileCluster.create({
   seal,
   startEmptyNode: () => startEmptyVault({ ...options, nodeId: 'new' }),
   daemonSettings: { tls: { ca_cert: caFile, server_name: SERVICE_NAME } },
-  daemonRole: { token_type: 'batch', token_bound_cidrs: ['127.0.0.1/32'] },
+  daemonRole: {
+    token_type: 'batch',
+    token_bound_cidrs: ['127.0.0.1/32'],
+    secret_id_bound_cidrs: ['127.0.0.1/32'],
+  },
   operatorRole: { token_num_uses: 200 },
   async configure(leader) {
     if (isOpenBao)
-      await leader.write('sys/storage/raft/autopilot/configuration', { cleanup_dead_servers: true, min_quorum: 3 });
+      await leader.write('sys/storage/raft/autopilot/configuration', {
+        cleanup_dead_servers: true,
+        min_quorum: 3,
+      });
     else await leader.write('sys/audit/stdout', { type: 'file', options: { file_path: 'stdout' } });
     await leader.write('sys/auth/kubernetes', { type: 'kubernetes' });
   },
@@ -74,21 +82,21 @@ it("recovers a secret that is larger than raft's default limit", async () => {
   expect((await cluster.administer('GET', 'secret/data/team/large')).data).toEqual(data);
 });
 
-it.each(['token_bound_cidrs', 'secret_id_bound_cidrs'])(
-  'says which address to allow if %s locks a drill without keys out',
-  async (field) => {
-    const role = 'auth/approle/role/drill';
-    await cluster.administer('POST', role, { token_policies: ['vault-snapshotd'], [field]: ['10.0.0.0/8'] });
-    const { role_id } = await cluster.administer('GET', `${role}/role-id`);
-    const { secret_id } = await cluster.administer('POST', `${role}/secret-id`);
-    const host = await cluster.prepareHost({}, { role_id, secret_id });
-    await host.take();
-    await cluster.administer('DELETE', role);
+it('says which address to allow if "token_bound_cidrs" locks out a drill without keys', async () => {
+  const role = 'auth/approle/role/drill';
+  await cluster.administer('POST', role, {
+    token_policies: ['vault-snapshotd'],
+    token_bound_cidrs: ['10.0.0.0/8'],
+  });
+  const { role_id } = await cluster.administer('GET', `${role}/role-id`);
+  const { secret_id } = await cluster.administer('POST', `${role}/secret-id`);
+  const host = await cluster.prepareHost({}, { role_id, secret_id });
+  await host.take();
 
-    const { code, problems, rows, stderr } = await host.run(['drill']);
+  const { code, problems } = await host.run(['drill']);
 
-    expect(JSON.stringify({code, problems, rows, stderr})).toContain('127.0.0.1/32');
-  },
-);
+  expect(code).toBe(77);
+  expect(problems[0]?.fix).toContain('if its role has "token_bound_cidrs", add 127.0.0.1/32');
+});
 
 describeRecoveries(cluster);

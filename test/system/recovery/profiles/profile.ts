@@ -1,6 +1,7 @@
 // This folder runs every kind of recovery on clusters with the settings that people use in production. A "profile"
-// is a combination of such settings. Each test file starts one cluster with its profile, and this file has the tests
-// that all of them must pass. docs/production-settings.md lists the settings, so keep it up to date.
+// is a combination of such settings. hardened, restricted and kubernetes each start one cluster with their profile,
+// and this file has the tests that all of them must pass. They run in order, and the last one ends the cluster.
+// docs/production-settings.md lists the settings, so keep it up to date.
 //
 // No command gets a root token. The daemon and the operator have exactly the policies from the documentation.
 
@@ -74,8 +75,16 @@ export class ProfileCluster {
     const [leader] = profile.nodes;
     const { extraRules = '' } = profile;
     await leader.write('sys/mounts/secret', { type: 'kv', options: { version: '2' } });
-    const daemon = { role: 'vault-snapshotd', policy: `${DAEMON_POLICY}${extraRules}`, settings: { ...profile.daemonRole } };
-    const operator = { role: 'operator', policy: `${OPERATOR_POLICY}${extraRules}`, settings: { ...profile.operatorRole } };
+    const daemon = {
+      role: 'vault-snapshotd',
+      policy: `${DAEMON_POLICY}${extraRules}`,
+      settings: { ...profile.daemonRole },
+    };
+    const operator = {
+      role: 'operator',
+      policy: `${OPERATOR_POLICY}${extraRules}`,
+      settings: { ...profile.operatorRole },
+    };
     const roles = {
       admin: await appRole(leader, { role: 'admin', policy: ADMIN_POLICY }),
       daemon: await appRole(leader, daemon),
@@ -130,7 +139,11 @@ export class ProfileCluster {
       ...changes,
     };
     const daemonConfig = await save('daemon.json', JSON.stringify(settings));
-    const drill = { server: this.leader.settings.binary, seal_file: seal && (await save('seal.hcl', seal)), ...drillSettings };
+    const drill = {
+      server: this.leader.settings.binary,
+      seal_file: seal && (await save('seal.hcl', seal)),
+      ...drillSettings,
+    };
     const config = await save('recoveries.json', JSON.stringify({ base: daemonConfig, drill }));
 
     const runAsDaemon = (...args: readonly string[]) =>
@@ -157,7 +170,8 @@ export class ProfileCluster {
 export async function send(node: VaultNode, method: string, path: string, body?: unknown, token?: string) {
   const { status, text, json } = await node.until(`a response to ${path}`, async () => {
     const response = await node.request(method, path, body, token);
-    const isTemporary = [307, 429, 503].includes(response.status) || /will resume service/.test(response.text);
+    const isTemporary =
+      [307, 429, 503].includes(response.status) || /will resume service/.test(response.text);
     return !isTemporary && response;
   });
   if (status >= 400 && status !== 404) throw new Error(`${method} ${path}: ${status} ${text}`);
@@ -243,7 +257,10 @@ export function describeRecoveries(cluster: ProfileCluster): void {
     for (const node of cluster.profile.nodes) await node.kill();
     const server = await cluster.profile.startEmptyNode();
     onTestFinished(() => removeVault(server));
-    const host = await cluster.prepareHost({ addr: server.address, local_storage: { path: lostHost.destination } });
+    const host = await cluster.prepareHost({
+      addr: server.address,
+      local_storage: { path: lostHost.destination },
+    });
 
     expectSuccess(await host.run(['bootstrap', ...(cluster.profile.seal ? [] : ['--keys', host.keys])]));
 

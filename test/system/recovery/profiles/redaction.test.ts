@@ -51,7 +51,8 @@ it('says that a standby hides its leader, and finds the leader in a list of node
   }`;
   Object.assign(standby.settings, { extraConfig });
   await standby.restart();
-  const isConnected = async () => (await standby.request('GET', 'sys/health')).json.ha_connection_healthy === true;
+  const isConnected = async () =>
+    (await standby.request('GET', 'sys/health')).json.ha_connection_healthy === true;
   await standby.until('the standby to reach the leader', isConnected);
   await leader.write('sys/mounts/app', { type: 'kv' });
   await leader.write('app/db', { password: 'lost' });
@@ -59,7 +60,11 @@ it('says that a standby hides its leader, and finds the leader in a list of node
   await leaderHost.take();
   await leader.request('DELETE', 'app/db', undefined, leader.rootToken);
   const recoverWith = async (addr: string | readonly string[]) => {
-    const host = await createRecoveryFixture(leader, { local_storage: { path: leaderHost.destination } }, { addr });
+    const host = await createRecoveryFixture(
+      leader,
+      { local_storage: { path: leaderHost.destination } },
+      { addr },
+    );
     return await host.call(['recover', 'app/db', '--yes', '--json', '--config', host.config]);
   };
 
@@ -71,5 +76,7 @@ it('says that a standby hides its leader, and finds the leader in a list of node
   ]);
   const recovered = await recoverWith([`http://${ip}:${port}`, leader.address]);
   expect(recovered.code, recovered.stderr).toBe(0);
-  expect((await leader.request('GET', 'app/db', undefined, leader.rootToken)).json.data).toEqual({ password: 'lost' });
+  expect((await leader.request('GET', 'app/db', undefined, leader.rootToken)).json.data).toEqual({
+    password: 'lost',
+  });
 });

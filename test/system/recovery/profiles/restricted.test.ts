@@ -4,7 +4,15 @@ import { afterAll, expect, it } from 'vitest';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { startCluster } from '../../../support/servers/vault/cluster.ts';
 import { startEmptyVault } from '../../../support/servers/vault/vault.ts';
-import { DAEMON_POLICY, describeRecoveries, expectSuccess, OPERATOR_POLICY, ProfileCluster, readRules, send } from './profile.ts';
+import {
+  DAEMON_POLICY,
+  describeRecoveries,
+  expectSuccess,
+  OPERATOR_POLICY,
+  ProfileCluster,
+  readRules,
+  send,
+} from './profile.ts';
 
 const options = {
   listener: `max_request_size = 16384
@@ -27,8 +35,14 @@ const cluster = await ProfileCluster.create({
   daemonRole: { token_num_uses: 10 },
   operatorRole: { token_type: 'batch' },
   async configure() {
-    await leader.write('sys/policies/acl/default', { policy: 'path "cubbyhole/*" { capabilities = ["read"] }' });
-    await leader.write('sys/quotas/rate-limit/secret', { path: 'secret/data/team/*', rate: 4, block_interval: '2s' });
+    await leader.write('sys/policies/acl/default', {
+      policy: 'path "cubbyhole/*" { capabilities = ["read"] }',
+    });
+    await leader.write('sys/quotas/rate-limit/secret', {
+      path: 'secret/data/team/*',
+      rate: 4,
+      block_interval: '2s',
+    });
     await leader.write('sys/quotas/rate-limit/global', { rate: 1000, block_interval: '2s' });
   },
 });
@@ -74,7 +88,9 @@ it('takes a snapshot without the rules of the "default" policy, and "check" says
   const checked = await host.runAsDaemon('check');
 
   expect(checked.code).not.toBe(0);
-  expect(JSON.stringify(checked)).toContain('add a policy to the token that allows this on sys/capabilities-self');
+  expect(JSON.stringify(checked)).toContain(
+    'add a policy to the token that allows this on sys/capabilities-self',
+  );
 });
 
 it('takes a snapshot despite a used-up quota, once the operator has followed the advice', async () => {

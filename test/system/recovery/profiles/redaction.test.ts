@@ -35,7 +35,7 @@ it('compares the version of a running cluster with that of the snapshot', async 
   expect(rows).toContainEqual({ guard: 'version', result: 'ok', found: 'vault 1.21.4' });
 });
 
-it('says that a standby hides its leader, and finds the leader in a list of nodes', async () => {
+it('asks for more nodes in "addr" if a standby hides its leader, and then finds the leader', async () => {
   const cluster = await startCluster(2, { binary: await serverBinary(VAULT) });
   onTestFinished(() => cluster.remove());
   const leader = await cluster.leader();
@@ -68,12 +68,8 @@ it('says that a standby hides its leader, and finds the leader in a list of node
     return await host.call(['recover', 'app/db', '--yes', '--json', '--config', host.config]);
   };
 
-  expect((await recoverWith(`http://${ip}:${port}`)).problems).toMatchObject([
-    {
-      message: expect.stringContaining('is a standby, and hides the URL of the leader'),
-      fix: 'set "addr" to the leader, or to a list of all nodes',
-    },
-  ]);
+  const { problems } = await recoverWith(`http://${ip}:${port}`);
+  expect(problems[0]?.fix).toContain('If one is active, add it to "addr"');
   const recovered = await recoverWith([`http://${ip}:${port}`, leader.address]);
   expect(recovered.code, recovered.stderr).toBe(0);
   expect((await leader.request('GET', 'app/db', undefined, leader.rootToken)).json.data).toEqual({

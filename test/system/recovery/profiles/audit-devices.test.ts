@@ -6,17 +6,17 @@ import { readFile } from 'node:fs/promises';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { startAutoUnsealed } from '../../e2e/recovery/auto-unsealed.ts';
+import { startAutoUnsealed } from '../../../e2e/recovery/auto-unsealed.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
   mountSecret,
   secretOf,
-} from '../../support/fixtures/recovery-fixture.ts';
-import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { onTestFinished } from '../../support/helpers/test-end.ts';
-import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
-import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
+} from '../../../support/fixtures/recovery-fixture.ts';
+import { scratchDirectory } from '../../../support/helpers/scratch.ts';
+import { onTestFinished } from '../../../support/helpers/test-end.ts';
+import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
 /** OpenBao needs this to enable a device through its API. Vault ignores it. */
 const ALLOW_AUDIT_API = 'unsafe_allow_api_audit_creation = true';

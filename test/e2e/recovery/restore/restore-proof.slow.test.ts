@@ -48,8 +48,8 @@ const messagesOf = ({ problems }: RecoveryOutput) => problems.map(({ message }) 
 
 itConcurrent('fails if its upload is cut off while another host restores the cluster', async () => {
   const node = await vaultForTest();
-  // The snapshot must be larger than the buffers of two sockets, so that a stopped upload is incomplete.
-  await fillVault(node, 12 * MB);
+  // A stopped upload is only incomplete if the snapshot exceeds the buffers of two sockets, up to 36 MB.
+  await fillVault(node, 56 * MB);
   const gate = await UploadGate.open(node.settings.port);
   const { ada, bob, name } = await prepareTwoHosts(node, gate.address);
   const uploadStopped = gate.stopAfter(2 * MB);

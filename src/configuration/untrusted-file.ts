@@ -1,7 +1,8 @@
+import type { Stats } from 'node:fs';
 import { readlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { toShellWord } from '../base/text/shell-word.ts';
-import { findGroupName, findUserName } from '../base/users/accounts.ts';
+import { findGroupName, findUserName, hasPrivateGroup } from '../base/users/accounts.ts';
 import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from '../base/users/path-owner.ts';
 import { UntrustedFile } from '../base/users/trusted-file.ts';
 import { SnapshotError } from '../errors.ts';
@@ -49,10 +50,8 @@ async function buildRepairCommand({ path, stats, flaw }: UntrustedFile): Promise
   // A link is created again, because its owner could change where it leads before it becomes root's.
   if (stats.isSymbolicLink()) return `ln -sfT -- ${toShellWord(await readlink(path))} ${file}`;
 
-  const daemon = await findDaemonAccount();
-  const isDaemonsFile =
-    isServiceFile(path) || (stats.uid === daemon?.uid && dirname(path) !== PRIVATE_DIRECTORY);
-  const group = daemon && isDaemonsFile ? await findGroupName(daemon.gid) : undefined;
+  const gid = await findReadingGroup(path, stats);
+  const group = gid === undefined ? undefined : await findGroupName(gid);
   const owner = toShellWord(await findUserName(stats.uid));
   const chown = `chown -h --from=${owner} root${group ? `:${toShellWord(group)}` : ''} ${file}`;
 
@@ -60,4 +59,14 @@ async function buildRepairCommand({ path, stats, flaw }: UntrustedFile): Promise
   if (group && (stats.mode & GROUP_CAN_READ) === 0) changes.push('g+r');
   if (stats.mode & (GROUP_CAN_WRITE | ALL_CAN_WRITE)) changes.push('go-w');
   return changes.length > 0 ? `${chown} && chmod ${changes.join()} ${file}` : chown;
+}
+
+/** Returns the group through which the daemon reads the file once it is root's, or undefined if it needs none. */
+async function findReadingGroup(path: string, stats: Stats): Promise<number | undefined> {
+  const daemon = await findDaemonAccount();
+  // If no unit is known, the daemon might run as the file's owner. A private group gives nobody else access.
+  if (!daemon) return isServiceFile(path) && (await hasPrivateGroup(stats)) ? stats.gid : undefined;
+  const isDaemonsFile =
+    isServiceFile(path) || (stats.uid === daemon.uid && dirname(path) !== PRIVATE_DIRECTORY);
+  return isDaemonsFile ? daemon.gid : undefined;
 }

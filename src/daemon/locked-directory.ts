@@ -2,6 +2,7 @@ import { unlessFileSystemHangs } from '../base/file-system.ts';
 import type { Host } from '../base/host.ts';
 import { type Lock, lock, removeStaleLocks } from '../cluster/lock.ts';
 import type { OwnerKind, StateDirectory } from '../cluster/state/ownership.ts';
+import { isFallbackDirectory, isLostFallbackDirectory } from '../configuration/fallback-directory.ts';
 import { findStateDirectory, listUsableStateDirectories } from '../configuration/state-directory.ts';
 import { SnapshotError, toSnapshotError } from '../errors.ts';
 
@@ -40,11 +41,14 @@ export class LockedDirectory implements StateDirectory {
 
   /** Ignores an error of the disk, because the next snapshot reports it. */
   async isLockDeleted(): Promise<boolean> {
-    return await unlessFileSystemHangs(this.path, () => this.#lock.isDeleted()).catch(() => false);
+    const isDeleted = async () =>
+      (await isLostFallbackDirectory(this.path, this.#host.uid)) || (await this.#lock.isDeleted());
+    return await unlessFileSystemHangs(this.path, isDeleted).catch(() => false);
   }
 
   /** Throws if this value of `spool_path` means another directory. */
   async assertUnchanged(configured: string | undefined): Promise<void> {
+    if (configured === undefined && isFallbackDirectory(this.path)) return;
     if ((await listUsableStateDirectories({ configured, ...this.#host })).includes(this.path)) return;
     throw new SnapshotError('config_invalid', 'spool_path: a reload cannot move the state directory', {
       advice:
@@ -63,7 +67,7 @@ export class LockedDirectory implements StateDirectory {
     } catch (thrown) {
       const error = toSnapshotError(thrown);
       if (error.code === 'already_running') return error;
-      if (!this.#isCreatedBySystemd()) throw error;
+      if (!this.#isCreatedBySystemd() && !isFallbackDirectory(this.path)) throw error;
     }
     return new SnapshotError(
       'spool_failed',
@@ -80,7 +84,7 @@ export class LockedDirectory implements StateDirectory {
 
   async #lockAgain(): Promise<void> {
     const usable = await findStateDirectory({ ...this.#host, configured: this.path });
-    if (usable !== this.path)
+    if (usable !== this.path || (await isLostFallbackDirectory(this.path, this.#host.uid)))
       throw new SnapshotError('spool_failed', `${this.path}: another user can change it`);
     const deleted = this.#lock;
     this.#lock = await takeLock(this.path, this.#host, this.kind);

@@ -35,6 +35,12 @@ export async function findGroupName(gid: number): Promise<string> {
   return name ?? `${gid}`;
 }
 
+/** Returns the ID of the group with this name or ID, or undefined if there is none. */
+export async function findGroupId(nameOrId: string): Promise<number | undefined> {
+  const [name, , gid] = await lookUp('group', nameOrId);
+  return name ? Number(gid) : undefined;
+}
+
 /** Returns the groups of a user, beginning with the primary group. A user without an account has none. */
 export async function listGroups(uid: number): Promise<readonly number[]> {
   return (await tryRunProgram('/usr/bin/id', ['-G', `${uid}`]))?.match(/\d+/g)?.map(Number) ?? [];

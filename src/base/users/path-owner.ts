@@ -8,13 +8,12 @@ import type { Stats } from 'node:fs';
 import { lstat, stat } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { SnapshotError } from '../../errors.ts';
-import { ignoreMissing } from '../file-system.ts';
+import { ignoreMissing, STICKY_BIT } from '../file-system.ts';
 import { listGroups, NOBODY, tryRunProgram, type User } from './accounts.ts';
 import { walkPath } from './walk-path.ts';
 
 export const GROUP_CAN_WRITE = 0o020;
 export const ALL_CAN_WRITE = 0o002;
-const STICKY_BIT = 0o1000;
 
 /**
  * Returns a user besides root who can change this path, a directory above it, or the target of a link in it.

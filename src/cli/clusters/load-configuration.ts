@@ -8,6 +8,7 @@ import {
   type ClusterConfiguration,
   type ConfigurationSource,
   type ConfiguredClusters,
+  findSpoolPath,
   load,
 } from '../../configuration/load.ts';
 import { envFileOf } from '../../configuration/parse/layers.ts';
@@ -47,6 +48,12 @@ export function sourceOf(
   trustedUsers: TrustedUsers,
 ): ConfigurationSource<DriverDefinition> {
   return { path, isFileOptional: path === CONFIG_PATH, env, kinds: DRIVERS, trustedUsers };
+}
+
+/** Returns the value of `spool_path`, even if the rest of the configuration is invalid. */
+export async function findConfiguredSpoolPath(context: CommandContext): Promise<string | undefined> {
+  const source = sourceOf(findConfig(context.flags), context.host, findTrustedUsers(context));
+  return await findSpoolPath(source).catch(() => undefined);
 }
 
 /**

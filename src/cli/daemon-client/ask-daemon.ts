@@ -6,15 +6,21 @@
 import { existsSync } from 'node:fs';
 import { bestEffort } from '../../base/async/timeout.ts';
 import { isFileSystemError } from '../../base/file-system.ts';
+import type { Host } from '../../base/host.ts';
 import { parse } from '../../base/schema.ts';
-import { findSpoolPath } from '../../configuration/load.ts';
+import { poll } from '../../base/time/clock.ts';
+import { findFallbackDirectory } from '../../configuration/fallback-directory.ts';
+import { findOldUnitDirectory } from '../../configuration/service.ts';
 import { listStateDirectories, listUsableStateDirectories } from '../../configuration/state-directory.ts';
-import { SnapshotError, toExpectedError } from '../../errors.ts';
+import { ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../monitoring/http/control-client.ts';
 import type { ManualSnapshot } from '../../snapshot/manifest.ts';
-import { findConfig, findTrustedUsers, sourceOf } from '../clusters/load-configuration.ts';
+import { findConfig, findConfiguredSpoolPath } from '../clusters/load-configuration.ts';
 import { CONFIG_PATH, type CommandContext } from '../context.ts';
 import { DAEMON_REQUESTS, type DaemonRequest } from './daemon-requests.ts';
+
+/** How long the reload command of a unit waits for a daemon that is still starting. */
+const START_WAIT = { everyMs: 200, timeoutMs: 30_000 };
 
 /**
  * Sends a request to the daemon, and returns its response. Returns undefined if no daemon is running on this
@@ -25,13 +31,20 @@ export async function askDaemon<Response>(
   context: CommandContext,
   kind: 'daemon' | 'watcher' = 'daemon',
 ): Promise<Response | undefined> {
-  const { flags, host, stop } = context;
-  const source = sourceOf(findConfig(flags), host, findTrustedUsers(context));
-  const configured = await findSpoolPath(source).catch(() => undefined);
+  const directories = await listDaemonDirectories(await findConfiguredSpoolPath(context), context.host);
+  return await sendToFirstSocket(request, directories, kind, context.stop);
+}
+
+/** Returns the directories in which a daemon with this value of `spool_path` might have its socket. */
+async function listDaemonDirectories(configured: string | undefined, host: Host): Promise<readonly string[]> {
   // The two lists only differ for root, which finds both another user's daemon and its own.
   const input = { configured, ...host };
   const directories = new Set([...listStateDirectories(input), ...(await listUsableStateDirectories(input))]);
-  return await sendToFirstSocket(request, [...directories], kind, stop);
+  if (configured !== undefined) return [...directories];
+
+  const ownFallback = await findFallbackDirectory(host.uid);
+  const oldUnitDirectory = host.isRoot ? await findOldUnitDirectory() : undefined;
+  return [...directories, ownFallback, oldUnitDirectory?.path].filter((path) => path !== undefined);
 }
 
 /** Works like `askDaemon`, but shows the operator how long the daemon has been working. */
@@ -46,18 +59,31 @@ export async function askDaemonForSnapshot<Response>(
 
 /** Makes the daemon or the watcher reload its configuration. Throws if it keeps the old one. */
 export async function requestReload(context: CommandContext, kind: 'daemon' | 'watcher'): Promise<void> {
-  const request = DAEMON_REQUESTS.reload();
-  // If the new configuration adds `spool_path`, the daemon is still in the state directory of its unit.
-  const unitDirectories = context.host.env.STATE_DIRECTORY?.split(':') ?? [];
-  const response =
-    (await askDaemon(request, context, kind)) ??
-    (await sendToFirstSocket(request, unitDirectories, kind, context.stop));
-  if (response) return;
+  const { flags, host, stop } = context;
+  const isInUnit = isUnitCommand(host) || host.env.STATE_DIRECTORY !== undefined;
+  const ask = async <Response>(request: DaemonRequest<Response>) => {
+    const response = await askDaemon(request, context, kind);
+    if (response || !isInUnit) return response;
+    // If the new configuration adds `spool_path`, the daemon is still in the default directory of its unit.
+    return await sendToFirstSocket(request, await listDaemonDirectories(undefined, host), kind, stop);
+  };
+
+  // The unit of the Lucretius agent has "Type=simple", so systemd can reload a daemon that is still starting.
+  if (!flags.reload) {
+    const askForStatus = () => ignoreCodes(ask(DAEMON_REQUESTS.status()), 'no_daemon');
+    await poll(askForStatus, { ...START_WAIT, clock: host.clock }, stop);
+  }
+  if (await ask(DAEMON_REQUESTS.reload())) return;
   throw new SnapshotError('no_daemon', `no ${kind} is running with this state directory`, {
     advice:
       `if you have changed "spool_path", stop the ${kind}, move its *.json files there, and start it again. ` +
       'If it has another configuration file, add --config FILE',
   });
+}
+
+/** Whether systemd has started this process beside the main process of a unit, as it does for "ExecReload=". */
+export function isUnitCommand({ env, pid }: Host): boolean {
+  return env.MAINPID !== undefined && Number(env.MAINPID) !== pid;
 }
 
 async function sendToFirstSocket<Response>(

@@ -5,7 +5,7 @@ import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { Host } from '../../base/host.ts';
 import { selectSettingVariables } from '../../configuration/keys/variables.ts';
-import { buildServiceCommand, SERVICE_UNIT } from '../../configuration/service.ts';
+import { buildServiceCommand, findServiceName } from '../../configuration/service.ts';
 import { SnapshotError } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { ParsedCommand } from '../context.ts';
@@ -50,10 +50,11 @@ export async function runAsService(
 
   const [code] = (await once(child, 'close')) as [number | null];
   if (code === null || code < FIRST_SYSTEMD_EXIT_CODE) return code ?? 1;
-  throw new SnapshotError('config_invalid', `${SERVICE_UNIT} cannot start (exit code ${code})`, {
+  const service = await findServiceName();
+  throw new SnapshotError('config_invalid', `${service} cannot start (exit code ${code})`, {
     advice:
       `a user, path or credential in the unit might not exist, or it cannot run ${host.command[0]}: ` +
-      `see "systemctl cat ${SERVICE_UNIT}" and the journal`,
+      `see "systemctl cat ${service}" and the journal`,
   });
 }
 

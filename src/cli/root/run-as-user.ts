@@ -14,6 +14,7 @@ import {
   selectSettingVariables,
 } from '../../configuration/keys/variables.ts';
 import { mightContainSecret } from '../../configuration/parse/apply-variables.ts';
+import { findOldUnitDirectory } from '../../configuration/service.ts';
 import { prepareStateDirectoryFor } from '../../configuration/state-directory.ts';
 import { SnapshotError } from '../../errors.ts';
 import { DRIVERS } from '../../storage/drivers/drivers.ts';
@@ -22,7 +23,7 @@ import { DRIVERS } from '../../storage/drivers/drivers.ts';
 const PUBLIC_VARIABLES = [
   /^(PATH|LANG|LC_\w+|TZ|TERM|NO_COLOR)$/,
   // These connect the daemon with its supervisor.
-  /^(JOURNAL_STREAM|NOTIFY_SOCKET|WATCHDOG_USEC|INVOCATION_ID|KUBERNETES_SERVICE_HOST)$/,
+  /^(JOURNAL_STREAM|NOTIFY_SOCKET|WATCHDOG_USEC|INVOCATION_ID|MAINPID|KUBERNETES_SERVICE_HOST)$/,
   // These say where the servers are, and how to recognize them.
   /^(VAULT|BAO)_(ADDR|NAMESPACE|CACERT|CAPATH|TLS_SERVER_NAME|SKIP_VERIFY)$/,
   /^(AWS_(DEFAULT_)?REGION|AWS_EC2_METADATA_DISABLED|NODE_EXTRA_CA_CERTS|SSL_CERT_(FILE|DIR))$/,
@@ -44,12 +45,14 @@ export async function runAsUser(
     if (isDangerous) throw new SnapshotError('config_invalid', message);
     host.err(`${toOneLine(message)}\n`);
   }
+  const oldUnitDirectory = await findOldUnitDirectory();
   const env = {
     ...selectPublicVariables(host.env),
     ...selectSettings(host.env),
     ...variables,
     HOME: (await findAccount(user.uid))?.home ?? '/',
-    STATE_DIRECTORY: await prepareStateDirectoryFor(user, host),
+    STATE_DIRECTORY:
+      oldUnitDirectory?.uid === user.uid ? oldUnitDirectory.path : await prepareStateDirectoryFor(user, host),
   };
   // The other user might be unable to enter our working directory, and would then look for the file in "/".
   const args = isAbsolute(config) ? host.argv : [...host.argv, '--config', resolve(config)];

@@ -164,7 +164,8 @@ export const GENERAL_KEYS = {
   spool_path: defineKey(
     'path',
     'The state directory, which also holds the temporary copies of snapshots. Default: `/var/lib/vault-snapshotd`, ' +
-      'or `~/.local/state/vault-snapshotd` for a user who cannot write there. ' +
+      'or `~/.local/state/vault-snapshotd` for a user who cannot write there, ' +
+      'or a private directory in `/var/tmp` for a user without a home. ' +
       'Other users must not have write access to it or its parent, so never use `/tmp`. ' +
       'Root has its own directory next to it.',
   ),

@@ -5,7 +5,7 @@ import { createServer as createTlsServer } from 'node:https';
 import type { Server } from 'node:net';
 import { dirname } from 'node:path';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
-import { ignoreMissing, unlessFileSystemHangs } from '../../base/file-system.ts';
+import { ignoreMissing, STICKY_BIT, unlessFileSystemHangs } from '../../base/file-system.ts';
 import { isRootProcess, protectsRootsFiles } from '../../base/users/path-owner.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
@@ -72,7 +72,7 @@ async function listenAtSocket(server: Server, path: string, mode: number): Promi
   const temporaryPath = `${path}.new`;
   await rm(temporaryPath, { force: true });
   await once(server.listen(temporaryPath), 'listening');
-  await chmod(temporaryPath, mode);
+  await chmod(temporaryPath, mode | STICKY_BIT);
   await rename(temporaryPath, path);
 }
 

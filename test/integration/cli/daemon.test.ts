@@ -331,6 +331,16 @@ it('refuses to start beside another daemon or with an invalid configuration', as
   expect((await ended).code).toBe(0);
 });
 
+it('reloads the daemon instead of starting a second one if systemd runs it for "ExecReload="', async () => {
+  const fixture = await createCliFixture({ settings: { frequency: '1h' } });
+  // The reload comes first, because systemd does not wait for the daemon of a unit with "Type=simple".
+  const reloading = fixture.call([], { env: { MAINPID: '4710' } });
+  const { untilLogged } = startDaemonCommand(fixture);
+
+  expect(await reloading).toMatchObject({ code: 0, stderr: '' });
+  await untilLogged('event=config_reloaded');
+});
+
 it('handles requests, reloads and shutdown without waiting for a hung destination', async () => {
   const vault = await startFakeLeader();
   const credentials = { access_key_id: 'a', secret_access_key: 'b' };

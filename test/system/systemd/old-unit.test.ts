@@ -1,10 +1,13 @@
 // Tests our program in the systemd unit of the Lucretius agent. That unit has no state directory, its user has no
 // home, and its reload command is the same as its start command.
 
-import { writeFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { hourlyButNotNow, until } from '../../support/helpers/wait.ts';
+import { blocksOf } from '../../support/repository/docs-blocks.ts';
+import { ROOT } from '../../support/repository/root.ts';
 import { systemdRoot } from '../../support/servers/hosts/systemd-root.ts';
 import { type AppRole, appRole } from '../../support/servers/vault/vault-data.ts';
 // This import builds the program if it is out of date.
@@ -49,7 +52,7 @@ beforeEach(async () => {
   await fixture.dropIn([], 'snapshot.service');
   await shell(`systemctl stop snapshot
     systemctl reset-failed
-    rm -rf /srv/vault-snapshots/* /var/lib/vault-snapshotd* /var/tmp/vault-snapshotd* /home/vault ${CONFIG}
+    rm -rf /srv/vault-snapshots/* /var/lib/vault-snapshotd* /var/tmp/vault-snapshotd* /home/vault ${CONFIG} ${AGENT}
     install -m 0600 -o vault -g vault /dev/null ${CONFIG}
     install /usr/bin/vault-snapshotd ${AGENT}`);
   await configure();
@@ -119,6 +122,9 @@ describe('the unit of the Lucretius agent', () => {
     expect(fix).toBe(`chown -h --from=vault root:vault ${CONFIG} && chmod g+r ${CONFIG}`);
     await shell(fix);
     await start();
+    const restore = `VAULT_TOKEN=${fixture.vault.rootToken} vault-snapshotd restore --dry-run`;
+    expect(await shell(restore)).toContain('nothing was changed: this was a dry run');
+    await restart();
 
     await fixture.dropIn(['[Service]', ...checked.match(/StateDirectory\w*=[\w-]+/g)!], 'snapshot.service');
     await restart();
@@ -152,10 +158,15 @@ describe('the unit of the Lucretius agent', () => {
     }
   });
 
-  it('is ignored while it still runs the old agent', async () => {
+  it('is ignored while it runs the old agent, until the commands in the guide replace that', async () => {
     await shell(`printf '#!/bin/sh\\nexec sleep infinity\\n' >${AGENT}; systemctl start snapshot`);
     const { stdout } = await fixture.system.run('vault-snapshotd', 'check', '--offline');
     expect(stdout).toContain('root:vault-snapshotd ');
+
+    const guide = await readFile(join(ROOT, 'docs/moving-over.md'), 'utf8');
+    const [replace] = blocksOf(guide.slice(guide.indexOf('### Keep the old unit')));
+    expect(await shell(replace!.commands)).toContain('root:vault ');
+    await untilReady();
   });
 });
 

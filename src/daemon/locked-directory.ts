@@ -1,8 +1,8 @@
 import { unlessFileSystemHangs } from '../base/file-system.ts';
 import type { Host } from '../base/host.ts';
+import { isFallbackDirectory, isLostFallbackDirectory } from '../base/users/fallback-directory.ts';
 import { type Lock, lock, removeStaleLocks } from '../cluster/lock.ts';
 import type { OwnerKind, StateDirectory } from '../cluster/state/ownership.ts';
-import { isFallbackDirectory, isLostFallbackDirectory } from '../configuration/fallback-directory.ts';
 import { findStateDirectory, listUsableStateDirectories } from '../configuration/state-directory.ts';
 import { SnapshotError, toSnapshotError } from '../errors.ts';
 

@@ -10,6 +10,7 @@
 //
 // - `switch-user.ts` starts a process as another user.
 // - `path-owner.ts` finds out who can change a program or a directory.
+// - `fallback-directory.ts` keeps a private directory in /var/tmp for a user without a home.
 // - `walk-path.ts` follows a path link by link, and `accounts.ts` looks up users and groups.
 
 import type { Stats } from 'node:fs';

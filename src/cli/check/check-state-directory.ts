@@ -1,6 +1,6 @@
 import type { Note } from '../../base/note.ts';
+import { warnIfFallbackDirectory } from '../../base/users/fallback-directory.ts';
 import { isOwnDescriptor } from '../../base/users/trusted-file.ts';
-import { warnIfFallbackDirectory } from '../../configuration/fallback-directory.ts';
 import { findOldUnitDirectory } from '../../configuration/service.ts';
 import { findStateDirectory } from '../../configuration/state-directory.ts';
 import { ignoreCodes } from '../../errors.ts';

@@ -185,7 +185,7 @@ export function isPrivateConfig(path: string): boolean {
  * Returns the users whose files this command can use. A command that has neither root's privileges nor keys to
  * lose can use any file.
  */
-export function findTrustedUsers(context: CommandContext): TrustedUsers {
+function findTrustedUsers(context: CommandContext): TrustedUsers {
   return context.host.isRoot || handlesKeys(context) ? trustedUsersOf(context.host) : 'everyone';
 }
 

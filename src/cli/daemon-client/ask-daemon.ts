@@ -9,7 +9,7 @@ import { isFileSystemError } from '../../base/file-system.ts';
 import type { Host } from '../../base/host.ts';
 import { parse } from '../../base/schema.ts';
 import { poll } from '../../base/time/clock.ts';
-import { findFallbackDirectory } from '../../configuration/fallback-directory.ts';
+import { findFallbackDirectory } from '../../base/users/fallback-directory.ts';
 import { findOldUnitDirectory } from '../../configuration/service.ts';
 import { listStateDirectories, listUsableStateDirectories } from '../../configuration/state-directory.ts';
 import { ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';

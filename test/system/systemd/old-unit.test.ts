@@ -137,7 +137,9 @@ describe('the unit of the Lucretius agent', () => {
   it('gets no advice to move the configuration, without which it does not start', async () => {
     await shell('chown nobody /etc/vault.d');
     onTestFinished(async () => void (await shell('chown vault /etc/vault.d')));
-    expect(await shell('vault-snapshotd check --offline')).toContain('fix: make root the owner of /etc/vault.d\n');
+    expect(await shell('vault-snapshotd check --offline')).toContain(
+      'fix: make root the owner of /etc/vault.d\n',
+    );
   });
 
   it('works without our package and without D-Bus', async () => {

@@ -1,10 +1,7 @@
 import { chmod, mkdir, readdir, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import {
-  findFallbackDirectory,
-  makeFallbackDirectory,
-} from '../../../src/configuration/fallback-directory.ts';
+import { findFallbackDirectory, makeFallbackDirectory } from '../../../src/base/users/fallback-directory.ts';
 import { findStateDirectory } from '../../../src/configuration/state-directory.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 

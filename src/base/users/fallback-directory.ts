@@ -6,9 +6,9 @@
 
 import { lstat, mkdir, mkdtemp, readdir, stat } from 'node:fs/promises';
 import { basename, join } from 'node:path';
-import { ignoreMissing, isFileSystemError, STICKY_BIT } from '../base/file-system.ts';
-import type { Note } from '../base/note.ts';
-import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from '../base/users/path-owner.ts';
+import { ignoreMissing, isFileSystemError, STICKY_BIT } from '../file-system.ts';
+import type { Note } from '../note.ts';
+import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from './path-owner.ts';
 
 export const FALLBACK_PARENT = '/var/tmp';
 const PREFIX = 'vault-snapshotd-fallback-';

@@ -6,6 +6,7 @@
 import { existsSync } from 'node:fs';
 import { bestEffort } from '../../base/async/timeout.ts';
 import { isFileSystemError } from '../../base/file-system.ts';
+import type { Host } from '../../base/host.ts';
 import { parse } from '../../base/schema.ts';
 import { findSpoolPath } from '../../configuration/load.ts';
 import { listStateDirectories, listUsableStateDirectories } from '../../configuration/state-directory.ts';
@@ -96,7 +97,7 @@ export async function askDaemonOrWatcher<Response>(
 ): Promise<Response> {
   const response = await findDaemonOrWatcher<Response>(request, context);
   if (response) return response;
-  throw noDaemonError();
+  throw noDaemonError(context.host);
 }
 
 /** Returns the response of the daemon or the watcher, or undefined if neither is running on this host. */
@@ -114,8 +115,14 @@ export async function findDaemonOrWatcher<Response>(
   );
 }
 
-export function noDaemonError(): SnapshotError {
-  return new SnapshotError('no_daemon', 'no daemon is running on this host');
+export function noDaemonError({ env }: Host): SnapshotError {
+  if (!env.KUBERNETES_SERVICE_HOST)
+    return new SnapshotError('no_daemon', 'no daemon is running on this host');
+  return new SnapshotError('no_daemon', 'no daemon is running in this container', {
+    advice:
+      'if a CronJob takes the snapshots, run "vault-snapshotd list" to see them and their problems. ' +
+      'Otherwise, run this in the container of the daemon, with "kubectl exec"',
+  });
 }
 
 /**

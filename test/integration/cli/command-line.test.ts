@@ -14,6 +14,7 @@ import {
   SECRET,
   startFakeLeader,
 } from '../../support/fixtures/cli-fixture.ts';
+import { runInProcess } from '../../support/program/in-process.ts';
 import { readSources, withoutComments } from '../../support/repository/source-tree.ts';
 
 const COMMAND_NAMES =
@@ -275,6 +276,15 @@ it('status finds the YAML configuration beside the given path, and reports that 
   const { code, stderr } = await fixture.call(['status']);
   expect(code).toBe(69);
   expect(stderr).toContain('vault-snapshotd: no daemon is running on this host (no_daemon)\n');
+});
+
+it('status recommends "list" instead of systemctl in a pod without a daemon', async () => {
+  const { config } = await createCliFixture();
+  const env = { KUBERNETES_SERVICE_HOST: '10.0.0.1' };
+  const { code, stderr } = await runInProcess(['status', '--config', config], { env });
+  expect(code).toBe(69);
+  expect(stderr).toContain('"vault-snapshotd list"');
+  expect(stderr).not.toContain('systemctl');
 });
 
 it('prints the stack trace if a command has a bug', async () => {

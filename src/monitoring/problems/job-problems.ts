@@ -14,10 +14,12 @@ import {
 } from '../../cluster/state/cluster-state.ts';
 import { advise, cli, meaningOf } from '../../errors.ts';
 import {
+  type DataAccess,
+  dataAccessOf,
   errorOfTestResult,
   isDamage,
   isSnapshotAtFault,
-  needsUnsealKeys,
+  type LastDrill,
 } from '../../storage/snapshots/markers.ts';
 import { addReload, type RetryCommand, withRetrySteps } from './fix.ts';
 import { type Cause, draftProblem, type ProblemDraft, toCause } from './problem.ts';
@@ -165,14 +167,9 @@ export function* checkCanaryWrites(state: ClusterState): Generator<ProblemDraft>
   }
 }
 
-/**
- * Checks the latest restore drill, on whichever host it ran. If a drill has found a damaged snapshot, it is
- * reported even after a later drill at another destination, because that later drill does not show that the
- * damage is repaired.
- */
+/** Checks the latest restore drill, on whichever host it ran. */
 export function* checkDrill({ destinations }: ClusterState, now: Date): Generator<ProblemDraft> {
-  const withDamage = destinations.filter(({ last_drill }) => last_drill?.error && isDamage(last_drill.error));
-  const recorded = latestDrill(withDamage) ?? latestDrill(destinations);
+  const recorded = selectDrillToReport(destinations);
   const error = recorded && errorOfTestResult(recorded);
   if (!error) return;
   // Stale data is no longer a problem once there is a newer snapshot. And if a snapshot is due, it either
@@ -185,30 +182,46 @@ export function* checkDrill({ destinations }: ClusterState, now: Date): Generato
   // record. Without signatures, an attacker could put a command into that record, so only a plain host name
   // is shown.
   const host = /^[\w.-]+$/.test(recorded.by) ? recorded.by : 'the host of that drill';
-  yield draftProblem('drill', withNextDrill(recordedFailure, host), { prefix: 'restore drill failed: ' });
+  const cause = withNextDrill(recordedFailure, host, dataAccessOf(recorded));
+  yield draftProblem('drill', cause, { prefix: 'restore drill failed: ' });
+}
+
+/**
+ * Returns the latest drill, unless an earlier one at another destination has failed in a way that the latest
+ * does not disprove: it has found damage, or it was set up to read data, and no drill has read any since.
+ */
+function selectDrillToReport(destinations: readonly DestinationState[]): LastDrill | undefined {
+  const withDamage = destinations.filter(({ last_drill }) => last_drill?.error && isDamage(last_drill.error));
+  const latest = latestDrill(withDamage) ?? latestDrill(destinations);
+  if (latest === undefined || latest.error) return latest;
+  const lastReadAt = latest.succeeded_at ?? '';
+  const stillFailed = destinations.filter(
+    ({ last_drill: drill }) => drill?.error && dataAccessOf(drill) !== 'none' && drill.at > lastReadAt,
+  );
+  return latestDrill(stillFailed) ?? latest;
 }
 
 /**
  * Adds the command for a new drill to the fix. Unless the data was stale, only a drill resolves the alert, and
  * the next scheduled drill can be weeks away.
  */
-function withNextDrill(failure: Failure, host: string): Cause {
+function withNextDrill(failure: Failure, host: string, dataAccess: DataAccess): Cause {
   const cause = toCause(failure);
   if (failure.code === 'stale') {
     const prevention = `shorten "frequency", or allow older data with "drill.max_age" or --max-age on ${host}`;
     return { ...cause, advice: advise`run ${cli('snapshot')} on the leader. Then ${prevention}` };
   }
+  const drill = cli(dataAccess === 'flag' ? 'drill --keys -' : 'drill');
   // A record has no fix, because an attacker could forge one.
   if (!isSnapshotAtFault(failure))
     return {
       ...cause,
-      advice: advise`apply the fix in the log of that drill. Then run ${cli('drill')} on ${host}`,
+      advice: advise`apply the fix in the log of that drill. Then run ${drill} on ${host}`,
     };
   // For a damaged copy, the error's own advice does not fit. It was written for a corrupt download from
   // Vault, not for a stored snapshot.
   const repair = isDamage(failure)
     ? advise`run ${cli('verify')} on the leader to mark the damaged copy, and ${cli('snapshot')} to get an intact one`
     : cause.advice;
-  const keys = needsUnsealKeys(failure) ? ' --keys -' : '';
-  return { ...cause, advice: advise`${repair}. Then run ${cli(`drill${keys}`)} on ${host}` };
+  return { ...cause, advice: advise`${repair}. Then run ${drill} on ${host}` };
 }

@@ -7,11 +7,12 @@ import type { Destination } from '../../cluster/cluster.ts';
 import { type SnapshotError, toExpectedError } from '../../errors.ts';
 import { drillRecordName } from '../../snapshot/name.ts';
 import {
+  type DataAccess,
   type DrillRecord,
+  dataAccessOf,
   isSnapshotAtFault,
   type LastDrill,
   makeTestResult,
-  needsUnsealKeys,
 } from '../../storage/snapshots/markers.ts';
 import {
   listDrills,
@@ -55,6 +56,7 @@ export interface DrillResult {
   readonly isRegular: boolean;
   /** Nobody reads the output of a scheduled drill, so even a problem of its host must cause an alert. */
   readonly isScheduled: boolean;
+  readonly dataAccess: DataAccess;
 }
 
 /**
@@ -132,14 +134,25 @@ function makeRecord(
 function changesStatus(result: DrillResult, previous: LastDrill | null): boolean {
   const { snapshot, attemptedName, isRegular, isScheduled, error, ageLimit } = result;
   if (!isRegular) return false;
+  if (error && isSnapshotAtFault(error) && (snapshot || attemptedName)) return true;
+  if (cannotResolve(result, previous)) return false;
   // The daemons already report a snapshot that is overdue, and they know the real schedule. This host might
   // only have the default `frequency`.
   if (error?.code === 'stale') return ageLimit?.source !== 'frequency';
   if (!error) return true;
-  if (isSnapshotAtFault(error) && (snapshot || attemptedName)) return true;
   // This drill has not tested a snapshot, so it must not replace what an earlier drill has found in one.
   if (previous?.error && isSnapshotAtFault(previous.error)) return false;
   return isScheduled;
+}
+
+/**
+ * Returns whether the open alert is from a drill that was set up to read data, while this drill is not. This
+ * drill then cannot tell whether the cause is gone.
+ */
+function cannotResolve({ dataAccess, snapshot }: DrillResult, previous: LastDrill | null): boolean {
+  if (dataAccess !== 'none' || !previous?.error || dataAccessOf(previous) === 'none') return false;
+  // A newer snapshot has already resolved an alert about stale data.
+  return previous.error.code !== 'stale' || previous.name === snapshot?.name;
 }
 
 function isNodeOfCluster(hostname: string, snapshot: Snapshot | undefined): boolean {
@@ -160,11 +173,15 @@ const NEVER_SUCCEEDED = { succeeded_at: null, success_seconds: null, success_byt
 function updateStatus(
   previous: LastDrill | null,
   snapshotName: string,
-  { snapshot, findings, error }: DrillResult,
+  result: DrillResult,
   { at, by, bytes, seconds }: Omit<DrillRecord, 'latest'>,
 ): LastDrill {
+  const { snapshot, findings, error } = result;
   const thisDrill = makeTestResult(snapshotName, { at: new Date(at), by, error });
-  const status = { ...NEVER_SUCCEEDED, ...previous, ...thisDrill };
+  // If this drill replaces an error that it cannot resolve, the new alert still needs a drill that reads data.
+  // The fix names this host, which has no keys in its configuration.
+  const data_access = cannotResolve(result, previous) ? 'flag' : result.dataAccess;
+  const status = { ...NEVER_SUCCEEDED, ...previous, ...thisDrill, data_access };
   // Stale data is no success, but it was restored, so the drill still says something about keys and kits.
   if (error && error.code !== 'stale') return status;
 
@@ -172,12 +189,6 @@ function updateStatus(
     const { seal_fingerprint = null, kms_fingerprint = null } = snapshot.manifest ?? {};
     status.kit = { made_at: snapshot.kit.made_at, seal_fingerprint, kms_fingerprint };
   }
-  if (findings?.result === 'restored and read')
-    return error
-      ? status
-      : { ...status, succeeded_at: at, success_seconds: seconds.total, success_bytes: bytes };
-  // This drill had no keys, so it has not opened the snapshot. If the previous drill found an error inside an
-  // opened snapshot, keep that error: this drill cannot tell whether it is fixed.
-  if (previous?.error && needsUnsealKeys(previous.error)) return { ...status, error: previous.error };
-  return status;
+  if (error || findings?.result !== 'restored and read') return status;
+  return { ...status, succeeded_at: at, success_seconds: seconds.total, success_bytes: bytes };
 }

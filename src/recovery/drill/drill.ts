@@ -1,7 +1,7 @@
 // This folder runs restore drills. A drill proves that a snapshot is usable: it restores the snapshot into an
-// isolated server, reads from that server, and stores a record of the result at each destination. If neither
-// unseal keys nor a KMS can open the snapshot, a drill only shows that the server accepts it. A "rehearsal"
-// is a drill with another binary, such as the next version of Vault.
+// isolated server, reads from that server, and stores a record of the result at each destination. A drill that
+// is not set up to read data only shows that the server accepts the snapshot. A "rehearsal" is a drill with
+// another binary, such as the next version of Vault.
 //
 // - drill.ts (this file) runs the steps of a drill, and collects its problems.
 // - inspect-server.ts decides what to read from the restored server, and contents.ts implements each check.
@@ -11,9 +11,10 @@
 
 import { type Note, toDestinationNote, toNote } from '../../base/note.ts';
 import type { Destination } from '../../cluster/cluster.ts';
+import { authMethodOf } from '../../configuration/login.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import { UNKNOWN_CONTENTS_ADVICE } from '../../snapshot/archive/unknown-contents.ts';
-import { isDamage } from '../../storage/snapshots/markers.ts';
+import { type DataAccess, isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
 import { checkIsolatedServer, withOpenedSnapshot } from '../sandbox/sandbox.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
@@ -32,6 +33,7 @@ export interface DrillOptions extends SnapshotSelector {
    * destination.
    */
   readonly all?: boolean;
+  readonly keys?: readonly string[];
   readonly rehearse?: string;
   readonly scheduled?: boolean;
   /** The flag `--max-age`, in milliseconds. It overrides `drill.max_age`. */
@@ -127,7 +129,7 @@ export async function drillSnapshot(recovery: Recovery, options: DrillOptions): 
   const startedAt = recovery.host.clock.now();
   try {
     progress.findings = await withSnapshot(recovery, toWalkRequest(options, progress), async (snapshot) =>
-      restoreAndInspect(recovery, await unlockSnapshot(recovery, snapshot), progress),
+      restoreAndInspect(recovery, options, await unlockSnapshot(recovery, snapshot), progress),
     );
   } catch (error) {
     progress.problems.push(describeFailure(error, recovery, progress.snapshot));
@@ -171,6 +173,7 @@ function toWalkRequest(selector: SnapshotSelector, progress: DrillProgress): Wal
 
 async function restoreAndInspect(
   recovery: Recovery,
+  options: DrillOptions,
   snapshot: Snapshot,
   progress: DrillProgress,
 ): Promise<DrillFindings> {
@@ -189,12 +192,33 @@ async function restoreAndInspect(
       return await inspectRestoredServer({ recovery, snapshot, server, token }, progress.problems);
     });
   } catch (error) {
-    // Without keys, a drill succeeds if the server accepts the snapshot. But `--rehearse`, which tests
-    // another binary, only succeeds if the server is unsealed, too.
-    const mustOpen = recovery.unseal.keys.length > 0 || Boolean(recovery.binary);
+    // `--rehearse`, which tests another binary, only succeeds if that binary opens the snapshot.
+    const mustOpen = findDataAccess(recovery, options, snapshot) !== 'none' || Boolean(recovery.binary);
     if (mustOpen || !hasCode(error, 'not_opened')) throw error;
+    progress.problems.push({
+      subject: snapshot.name,
+      message: `not opened: ${error.fact}`,
+      fix: error.advice,
+    });
     return { result: 'accepted, not opened' };
   }
+}
+
+/**
+ * Returns how this drill was set up to read data, whether or not that works. `canary` does not count, because
+ * hosts without keys have it, too.
+ */
+function findDataAccess(
+  { loaded: { values } }: Recovery,
+  { keys = [] }: DrillOptions,
+  snapshot: Snapshot | undefined,
+): DataAccess {
+  if (keys.length > 0) return 'flag';
+  const { drill, recovery } = values;
+  if (recovery.shares?.length || drill.role_id || drill.paths?.length) return 'configuration';
+  // With auto-unseal, the daemon's credentials are enough to read data.
+  const hasAutoUnseal = snapshot !== undefined && snapshot.seal?.type !== 'shamir';
+  return hasAutoUnseal && authMethodOf(values) !== 'none' ? 'configuration' : 'none';
 }
 
 /** Throws if the error is a bug in this program, or if the drill was stopped. */
@@ -253,7 +277,18 @@ async function recordDrill(
   if (!isOperatorMistake) {
     const error = findWorstError(progress);
     const isScheduled = options.scheduled ?? false;
-    const result = { snapshot, attemptedName, findings, error, ageLimit, seconds, isRegular, isScheduled };
+    const dataAccess = findDataAccess(recovery, options, snapshot);
+    const result = {
+      snapshot,
+      attemptedName,
+      findings,
+      error,
+      ageLimit,
+      seconds,
+      isRegular,
+      isScheduled,
+      dataAccess,
+    };
     const storeError = await storeDrillResult(result, recovery);
     // If the drill has already reported an unreachable destination, it is not reported a second time.
     if (storeError && !problems.some(({ code }) => code === storeError.code))

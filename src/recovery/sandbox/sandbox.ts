@@ -103,7 +103,8 @@ export async function withOpenedSnapshot<Result>(
       return await work({ server, directory, binary, logIn });
     });
   } catch (error) {
-    if (keys.length > 0 || !hasCode(error, 'not_opened')) throw error;
+    const lacksUnsealKeys = keys.length === 0 && !needs.needsKms && hasCode(error, 'not_opened');
+    if (!lacksUnsealKeys) throw error;
     throw error.reworded({ advice: 'add --keys FILE with the unseal keys, or set "recovery.shares"' });
   }
 }
@@ -281,7 +282,8 @@ async function withExternalServer<Result>(
     throw error;
   } finally {
     releaseDirectory();
-    if (hasWorkStarted) await warnAboutRemainingData(server, print);
+    // In Kubernetes, the server is a container of our own pod, so its data is deleted with that pod.
+    if (hasWorkStarted && !host.env.KUBERNETES_SERVICE_HOST) await warnAboutRemainingData(server, print);
     connection.close();
     // Remove the directory directly. Unlike with our own server, no helper process is needed to remove it
     // after a crash, because it holds none of the server's data. That helper would also need a shell.
@@ -298,7 +300,7 @@ async function awaitEmptyServer(server: RecoveryServer, advice: string): Promise
 async function warnAboutRemainingData(server: RecoveryServer, print: Recovery['print']): Promise<void> {
   const status = await server.status().catch(() => undefined);
   if (status && !status.initialized) return;
-  print(`${server.address}: might have a copy of the cluster: stop it and delete its data`);
+  print(`${server.address}: stop this server and delete its data, so that no copy of the cluster is left`);
 }
 
 /**
@@ -330,6 +332,10 @@ function findForbiddenAddresses(
   };
 }
 
+const LOGIN_ADVICE =
+  'set "drill.role_id" and "drill.secret_id" to an AppRole that was valid when the snapshot was taken. ' +
+  'If the role is new, take a snapshot first. Or add --keys FILE with the recovery keys';
+
 /**
  * Logs in to the isolated server with the AppRole in the configuration ("drill.role_id"), or else with the
  * daemon's credentials. The login only works if those credentials were valid when the snapshot was taken.
@@ -345,13 +351,12 @@ async function logInWithoutKeys(
     const credentials = await readCredentials(server, role_id ? drillRole : values, environment, signal);
     const { token } = await authenticate(server, credentials, signal);
     if (token) return token;
-    throw new SnapshotError('failed', 'no credentials configured', {
-      advice:
-        'configure credentials that were valid when the snapshot was taken, ' +
-        'or allow generate-root on the restored server',
-    });
+    throw new SnapshotError('failed', 'no credentials configured');
   } catch (error) {
-    const { message, advice } = toExpectedError(error, signal);
-    throw new SnapshotError('not_opened', `unsealed, but cannot log in: ${message}`, { advice });
+    const { code, message, advice } = toExpectedError(error, signal);
+    // The usual advice for a rejected login is about the live cluster, which this server is not.
+    throw new SnapshotError('not_opened', `unsealed, but cannot log in: ${message}`, {
+      advice: role_id && code === 'secret_unavailable' ? advice : LOGIN_ADVICE,
+    });
   }
 }

@@ -18,9 +18,18 @@ export const TestResultSchema = v.object({
 });
 export type TestResult = Parsed<typeof TestResultSchema>;
 
+/**
+ * How a drill was set up to read the restored data: with the flag `--keys`, with keys or credentials in its
+ * configuration, or not at all.
+ */
+const DataAccessSchema = v.picklist(['flag', 'configuration', 'none']);
+export type DataAccess = Parsed<typeof DataAccessSchema>;
+
 /** The result of the latest drill, with what is known about the latest successful one. */
 export const LastDrillSchema = v.object({
   ...TestResultSchema.entries,
+  /** Unless this is `none`, only a drill that opens the snapshot resolves `error`. Older records lack it. */
+  data_access: v.optional(DataAccessSchema),
   /**
    * When a drill last succeeded, how long it took, and the size of its snapshot. All three fields are null if
    * no drill has succeeded yet.
@@ -90,11 +99,12 @@ export function errorOfTestResult({ error }: TestResult): SnapshotError | undefi
 }
 
 /**
- * Whether only a drill with the unseal keys can find this error. If so, only another drill with those keys
- * can show that the error is gone.
+ * Returns how this drill was set up to read data. A record from version 2.2 or earlier does not say, but some
+ * errors can only be found with the keys.
  */
-export function needsUnsealKeys({ code }: { readonly code: string }): boolean {
-  return code === 'wrong_unseal_keys' || code === 'check_failed';
+export function dataAccessOf({ data_access, error }: LastDrill): DataAccess {
+  if (data_access) return data_access;
+  return error?.code === 'wrong_unseal_keys' || error?.code === 'check_failed' ? 'flag' : 'none';
 }
 
 /** Whether the error proves that a snapshot is damaged. An unreachable destination does not. */

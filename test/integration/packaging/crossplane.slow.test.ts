@@ -37,7 +37,8 @@ it('stores a snapshot and records a drill with the roles of the Crossplane examp
   expect(await daemon.check()).toMatchObject({ code: 0, problems: [] });
   expect(await daemon.runCommand('--once')).toMatchObject({ code: 0, problems: [] });
   const rows = [{ result: 'accepted, not opened' }];
-  expect(await drill.runCommand('drill')).toMatchObject({ code: 0, rows, problems: [] });
+  const problems = [{ message: expect.stringMatching(/^not opened: needs/) }];
+  expect(await drill.runCommand('drill')).toMatchObject({ code: 0, rows, problems });
   expect(await daemon.runCommand('report')).toMatchObject({ code: 0, rows });
 
   expect(await drill.runCommand('--once')).toMatchObject({ problems: [{ code: 'storage_denied' }] });

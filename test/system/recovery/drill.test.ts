@@ -260,7 +260,7 @@ exec ${BUNDLE_COMMAND.join(' ')} drill --json --config ${fixture.config}`;
   const output = JSON.parse(stdout);
   expect(output.rows[0]?.result, `${stdout}${stderr}`).toBe(result);
   expect(output.problems[0]?.code, `${stdout}${stderr}`).toBe(code);
-  expect(stderr.includes('might have a copy of the cluster')).toBe(code === undefined);
+  expect(stderr.includes('stop this server and delete its data')).toBe(code === undefined);
 });
 
 it('starts the binary that matches the archive if Vault and OpenBao are installed', async () => {

@@ -880,6 +880,37 @@ describe('stale data in a drill', () => {
   });
 });
 
+describe('a failed drill that was set up to read data', () => {
+  const error = { code: 'not_opened', message: 'cannot log in' };
+  const failed = { ...SUCCESSFUL_DRILL, at: ago(3 * HOUR_MS), error, data_access: 'configuration' } as const;
+  const problemsAfter = (...drills: readonly (typeof SUCCESSFUL_DRILL)[]) => {
+    const destinations = drills.map((last_drill, index) => exampleDestination(`s3-${index}`, { last_drill }));
+    return findProblems(exampleState({ destinations }), NOW);
+  };
+
+  it('is only resolved at another destination by a drill that has read data', () => {
+    const accepted = { ...SUCCESSFUL_DRILL, at: ago(HOUR_MS), data_access: 'none' } as const;
+    expect(problemsAfter(failed, accepted)).toMatchObject([
+      { message: 'restore drill failed: cannot log in' },
+    ]);
+    expect(problemsAfter(failed, { ...accepted, succeeded_at: ago(2 * HOUR_MS) })).toEqual([]);
+  });
+
+  it.each([
+    { what: 'its configuration', drill: failed, command: 'drill' },
+    { what: '--keys', drill: { ...failed, data_access: 'flag' }, command: 'drill --keys -' },
+    {
+      what: 'keys in an older record',
+      drill: { ...SUCCESSFUL_DRILL, error: { ...error, code: 'wrong_unseal_keys' } },
+      command: 'drill --keys -',
+    },
+  ] as const)('asks for "$command" if it has used $what', ({ drill, command }) => {
+    expect(problemsAfter(drill)[0]?.fix).toContain(
+      `"vault-snapshotd ${command} --cluster prod-eu" on drills-1`,
+    );
+  });
+});
+
 it('keeps the text of a forged drill record out of the fix', () => {
   const last_drill = {
     ...SUCCESSFUL_DRILL,

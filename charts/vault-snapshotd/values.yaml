@@ -49,7 +49,7 @@ bootstrap:
 
 # Only used with `mode: drill`.
 drill:
-  # The image that your servers run, such as hashicorp/vault:1.21 or openbao/openbao:2.7, and its binary.
+  # The image that your servers run, such as hashicorp/vault:2.0 or openbao/openbao:2.7, and its binary.
   # The image needs /bin/sh.
   serverImage: ''
   serverProgram: vault
@@ -57,6 +57,12 @@ drill:
   seal: ''
   # The directories that your audit devices write to. The isolated server gets an emptyDir at each path.
   auditDirs: [/vault/audit, /openbao/audit, /var/log]
+  # Variables and mounts for the isolated server, such as its credentials for the KMS. They work like the values with the
+  # same names below, which the server does not get. Add the volumes to `extraVolumes`.
+  extraEnvironmentVars: {}
+  extraSecretEnvironmentVars: []
+  envFrom: []
+  extraVolumeMounts: []
 
 serviceAccount:
   create: true

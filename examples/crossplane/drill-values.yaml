@@ -5,8 +5,8 @@ image: { repository: registry.example.com/vault-snapshotd }
 serviceAccount:
   annotations: { eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/vault-snapshotd-drill }
 drill:
-  serverImage: hashicorp/vault:1.21
-  # Copy this from your servers. Without auto-unseal, remove it.
+  serverImage: hashicorp/vault:2.0
+  # Copy this from your servers. Without auto-unseal, remove it and the variables from "drill-login".
   seal: |
     seal "awskms" {
       region     = "eu-central-1"
@@ -15,9 +15,13 @@ drill:
 extraSecretEnvironmentVars:
   - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET, secretName: vault-snapshots-bucket, secretKey: id }
   - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_REGION, secretName: vault-snapshots-bucket, secretKey: region }
+  # The AppRole that reads the restored data. examples/README.md shows how to create it.
+  - { envName: VAULT_SNAPSHOTD_DRILL_ROLE_ID, secretName: drill-login, secretKey: role-id }
+  - { envName: VAULT_SNAPSHOTD_DRILL_SECRET_ID, secretName: drill-login, secretKey: secret-id }
 config:
-  # Keep this the same as in values.yaml. The drill fails if a snapshot has been overdue for a day.
+  # Keep these the same as in values.yaml. The drill fails if a snapshot has been overdue for a day.
   frequency: 1h
+  canary: secret/check_timestamp
   aws_storage:
     s3_key_prefix: raft_snapshots
   drill:

@@ -8,6 +8,7 @@ extraSecretEnvironmentVars:
   - { envName: VAULT_SNAPSHOTD_AWS_STORAGE_S3_REGION, secretName: vault-snapshots-bucket, secretKey: region }
 config:
   frequency: 1h
+  canary: secret/check_timestamp
   retain: { within: 14d, daily: 30, monthly: 6 }
   aws_storage:
     s3_key_prefix: raft_snapshots

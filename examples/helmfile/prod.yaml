@@ -12,7 +12,7 @@ drill:
   # This role needs the permissions in docs/policies/s3-read-only.json, and s3:PutObject for
   # raft_snapshots/manifests/drill-*.
   role: arn:aws:iam::111122223333:role/vault-snapshotd-drill
-  serverImage: hashicorp/vault:1.21
+  serverImage: hashicorp/vault:2.0
   # The drill must not reach this database. That proves that the network policy is enforced.
   probe: ['db.example.com:5432']
   # Only allow the VPC endpoints for S3 and STS. Otherwise, the restored server could revoke real leases.

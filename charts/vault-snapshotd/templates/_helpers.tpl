@@ -116,7 +116,7 @@ spec:
     # The empty server that the snapshot is restored into. Kubernetes stops it when the main container exits.
     - name: server
       restartPolicy: Always
-      image: {{ required "drill.serverImage is missing: set it to the image of your servers, such as hashicorp/vault:1.21" .drill.serverImage }}
+      image: {{ required "drill.serverImage is missing: set it to the image of your servers, such as hashicorp/vault:2.0" .drill.serverImage }}
       # If the node runs out of memory, the kernel must kill this server before a live one.
       command: [/bin/sh, -c, 'echo 1000 >/proc/self/oom_score_adj; exec "$0" "$@"']
       args: [{{ .drill.serverProgram }}, server, -config=/etc/vault.d/server.hcl]
@@ -128,6 +128,10 @@ spec:
         - { name: BAO_RAFT_AUTOPILOT_DISABLE, value: '1' }
         # More frequent garbage collection saves memory during the restore.
         - { name: GOGC, value: '20' }
+        {{- with include "snapshotd.env" .drill }}{{ . | trim | nindent 8 }}{{ end }}
+      {{- with .drill.envFrom }}
+      envFrom: {{- toYaml . | nindent 8 }}
+      {{- end }}
       securityContext: {{- toYaml .securityContext.container | nindent 8 }}
       resources: {{- toYaml .resources | nindent 8 }}
       volumeMounts:
@@ -136,6 +140,7 @@ spec:
         {{- range $at, $path := .drill.auditDirs }}
         - { name: audit-{{ $at }}, mountPath: {{ $path }} }
         {{- end }}
+        {{- with .drill.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
   {{- end }}
   containers:
     - name: {{ $.task | default "vault-snapshotd" }}

@@ -27,7 +27,7 @@ const ADDRESSES = {
 /** These values are enough to render the chart in any mode. */
 const REQUIRED_VALUES = [
   'image.repository=registry.test/vault-snapshotd',
-  'drill.serverImage=hashicorp/vault:1.21',
+  'drill.serverImage=hashicorp/vault:2.0',
   'networkPolicy.egress[0].ports[0].port=443',
   'config.aws_storage.s3_bucket=acme',
   'config.drill.probe={db:5432}',
@@ -284,6 +284,34 @@ describe('the Helm chart', () => {
       values: { vault_auth_method: undefined, role_id: expect.anything() },
       destinations: [{ settings: { s3_bucket: 'acme' }, retain: { daily: 7 } }],
       ignored: [],
+    });
+  });
+
+  it("gives the drill's server its own variables and mounts", async () => {
+    const drill = {
+      extraEnvironmentVars: { AWS_REGION: 'eu-central-1' },
+      extraSecretEnvironmentVars: [{ envName: 'VAULT_TOKEN', secretName: 'kms', secretKey: 'token' }],
+      envFrom: [{ secretRef: { name: 'kms' } }],
+      extraVolumeMounts: [{ name: 'kms-ca', mountPath: '/run/secrets/kms' }],
+    };
+    const manifests = await render(
+      'drill',
+      ...Object.entries(drill).map(([key, value]) => `--set-json=drill.${key}=${JSON.stringify(value)}`),
+      '--set=extraEnvironmentVars.TZ=UTC,envFrom[0].secretRef.name=s3',
+    );
+    const server = {
+      env: expect.arrayContaining([
+        { name: 'AWS_REGION', value: 'eu-central-1' },
+        { name: 'VAULT_TOKEN', valueFrom: { secretKeyRef: { name: 'kms', key: 'token' } } },
+      ]),
+      envFrom: drill.envFrom,
+      volumeMounts: expect.arrayContaining(drill.extraVolumeMounts),
+    };
+    const main = { env: [{ name: 'TZ', value: 'UTC' }], envFrom: [{ secretRef: { name: 's3' } }] };
+    const template = { spec: { initContainers: [server], containers: [main] } };
+    expect(manifests.find(({ kind }) => kind === 'PodTemplate')).toMatchObject({ template });
+    expect(manifests.find(({ kind }) => kind === 'CronJob')?.spec).toMatchObject({
+      jobTemplate: { spec: { template } },
     });
   });
 

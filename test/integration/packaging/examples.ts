@@ -26,7 +26,12 @@ export interface RenderedObject {
 }
 
 interface PodTemplate {
-  readonly spec: { readonly containers: readonly [{ readonly env?: readonly Variable[] }] };
+  readonly spec: { readonly containers: readonly [Container] };
+}
+
+interface Container {
+  readonly args?: readonly string[];
+  readonly env?: readonly Variable[];
 }
 
 interface Variable {
@@ -68,25 +73,36 @@ export async function renderRelease(name: string, values: unknown): Promise<read
 
 /** Loads the configuration that the pod of a release would get. It throws if that is invalid. */
 export async function loadRenderedConfiguration(objects: readonly RenderedObject[]) {
-  const text = objects.find(({ kind }) => kind === 'Secret')?.stringData?.['snapshot.json'] ?? '';
-  const env: Record<string, string> = {};
-  for (const { spec } of objects) {
-    const template = spec?.template ?? spec?.jobTemplate?.spec.template;
-    for (const { name, value, valueFrom } of template?.spec.containers[0].env ?? []) {
-      const secret = valueFrom?.secretKeyRef;
-      env[name] = value ?? readSecret(secret?.name, secret?.key) ?? expect.fail(`${name} has no value`);
-    }
-  }
-  return await loadValid({ 'snapshot.json': text }, { env });
+  const { configuration, env } = readRenderedPod(objects);
+  return await loadValid({ 'snapshot.json': configuration }, { env });
 }
 
-/** Returns a value from the Secrets that the examples expect in the Kubernetes cluster. */
-function readSecret(name = '', key = ''): string | undefined {
+/** The values of Kubernetes Secrets, by the name of the Secret and the key. */
+type Secrets = Readonly<Record<string, Readonly<Record<string, string>>>>;
+
+/** Returns the configuration file, the arguments and the variables of the main container of a release. */
+export function readRenderedPod(objects: readonly RenderedObject[], extraSecrets: Secrets = {}) {
+  const configuration = objects.find(({ kind }) => kind === 'Secret')?.stringData?.['snapshot.json'] ?? '';
+  const [container] = objects.flatMap(
+    ({ spec }) => (spec?.template ?? spec?.jobTemplate?.spec.template)?.spec.containers ?? [],
+  );
+  const secrets = { ...expectedSecrets(), ...extraSecrets };
+  const env: Record<string, string> = {};
+  for (const { name, value, valueFrom } of container?.env ?? []) {
+    const secret = valueFrom?.secretKeyRef;
+    env[name] =
+      value ?? (secret && secrets[secret.name]?.[secret.key]) ?? expect.fail(`${name} has no value`);
+  }
+  return { configuration, args: container?.args ?? [], env };
+}
+
+/** Returns the Secrets that the examples expect in the Kubernetes cluster. */
+function expectedSecrets(): Secrets {
   const [{ metadata, spec } = expect.fail()] = parseExample<CrossplaneBucket>('crossplane/bucket.yaml');
-  const secrets: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  return {
     // Crossplane's provider writes these keys for a bucket.
     [spec.writeConnectionSecretToRef.name]: { id: metadata.name, region: spec.forProvider.region },
     'vault-snapshotd-watch': { 'ping-address': 'https://ping.test/1' },
+    'drill-login': { 'role-id': 'role', 'secret-id': 'secret' },
   };
-  return secrets[name]?.[key];
 }

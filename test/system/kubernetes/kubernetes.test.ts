@@ -17,7 +17,7 @@ import { documentedBlock, documentedValues } from '../../support/repository/kube
 import { ROOT } from '../../support/repository/root.ts';
 import { helmBinary } from '../../support/servers/hosts/helm.ts';
 import { Kubernetes } from '../../support/servers/hosts/kubernetes.ts';
-import { MINIO, OPENBAO, serverBinary, VAULT } from '../../support/servers/install/binaries.ts';
+import { MINIO, OPENBAO, serverBinary, VAULT, VAULT_2 } from '../../support/servers/install/binaries.ts';
 import { adminClient, makeBucket, type S3Server } from '../../support/servers/storage/s3-server.ts';
 import { IMAGE, makeImage } from '../packaging/image.ts';
 import { type ServerChart, TLS_VOLUME } from './server-chart.ts';
@@ -88,9 +88,11 @@ async function runShell(commands: string): Promise<string> {
   }
 }
 
+const KMS_TOKEN = 'token-of-a-test';
+
 /** Starts a server with a transit key outside the pods, and returns the `seal` stanza for it. */
-async function startKms(): Promise<string> {
-  const [address, token] = [`${kubernetes.node}:8300`, 'token-of-a-test'];
+async function startKms(port: number): Promise<string> {
+  const [address, token] = [`${kubernetes.node}:${port}`, KMS_TOKEN];
   const args = ['server', '-dev', `-dev-listen-address=${address}`, `-dev-root-token-id=${token}`];
   const child = await kubernetes.serve(await serverBinary(OPENBAO), args, {});
   onTestFinished(() => child.kill());
@@ -145,8 +147,7 @@ class Operator {
     await servers.init();
     await this.unsealAndJoin();
     await servers.leader();
-    await this.follow('vault auth enable', [['Token (will be hidden)', servers.rootToken]]);
-    await servers.requestLeader('PUT', 'sys/mounts/secret', { type: 'kv', options: { version: '2' } });
+    await this.follow('vault auth enable kubernetes', this.login);
     await this.writeSecret('right');
   }
 
@@ -155,7 +156,7 @@ class Operator {
     const [first = '', ...others] = this.servers.pods;
     await this.servers.unseal([first]);
     for (const pod of others) {
-      const command = documentedBlock('raft join', this.servers.name).replace(/exec \S+/, `exec ${pod}`);
+      const command = this.#documentedBlock('raft join').replace(/exec \S+/, `exec ${pod}`);
       const isUp = async () => (await this.servers.request(pod, 'GET', 'sys/seal-status')).status === 200;
       await until(`${pod} to start`, isUp);
       await until(`${pod} to join`, () => runShell(command));
@@ -195,8 +196,14 @@ class Operator {
   /** Runs the block in the documentation that installs this release, and resolves with its output. */
   async installAsDocumented(release: string, file: string, overrides: object): Promise<string> {
     const values = await this.#writeValues(release, file, overrides);
-    const commands = documentedBlock(`helm install ${release}`, this.servers.name);
+    const commands = this.#documentedBlock(`--values ${file}`);
     return await runShell(commands.replace(`--values ${file}`, values.join(' ')));
+  }
+
+  /** Returns the only block in docs/kubernetes.md that contains this text, for this namespace. */
+  #documentedBlock(text: string): string {
+    const block = documentedBlock(text, this.servers.name);
+    return block.replace(/(?<=--namespace |namespaces=)\w+/g, this.#namespace);
   }
 
   /** Writes the values to files, and returns the arguments for Helm. */
@@ -279,7 +286,7 @@ class Operator {
    * output.
    */
   async follow(text: string, dialog: Dialog, replace = (command: string) => command): Promise<string> {
-    const command = replace(documentedBlock(text, this.servers.name));
+    const command = replace(this.#documentedBlock(text));
     const terminal = new Terminal(
       ['env', `--chdir=${ROOT}`, 'sh', '-ec', command],
       kubernetes.env as Record<string, string>,
@@ -291,6 +298,11 @@ class Operator {
     }
     expect(await terminal.ended, terminal.screen).toBe(0);
     return terminal.screen;
+  }
+
+  /** The dialog of `vault login`. */
+  get login(): Dialog {
+    return [['Token (will be hidden)', this.servers.rootToken]];
   }
 
   /** The dialog that enters the root token. */
@@ -393,7 +405,8 @@ itConcurrent(
     expect(await operator.follow('snapshot --keep', [])).toContain('raft_snapshot');
 
     const drill = {
-      drill: { serverImage: image, serverProgram: 'bao' },
+      drill: { serverImage: image, serverProgram: 'bao', seal: '' },
+      extraSecretEnvironmentVars: [],
       config: { drill: { probe: [`${kubernetes.node}:5432`] } },
     };
     expect(await operator.installAsDocumented('vault-drill', 'drill.yaml', drill)).toContain(
@@ -502,6 +515,47 @@ itConcurrent(
 );
 
 itConcurrent(
+  'reads the canary in the scheduled drill of Vault 2 with auto-unseal, after a cron job has taken the snapshot',
+  async () => {
+    const image = 'hashicorp/vault:2.0';
+    await kubernetes.addImage({ name: image, program: await serverBinary(VAULT_2) });
+    const [namespace, kmsPort] = ['drill', 8310];
+    const seal = await startKms(kmsPort);
+    const servers = new ServerSet(kubernetes, {
+      name: 'vault',
+      namespace,
+      image,
+      replicas: 1,
+      hasTls: true,
+      seal,
+    });
+    const operator = new Operator(namespace, servers);
+    await operator.prepare();
+
+    const installed = await operator.installAsDocumented('vault-snapshotd', 'cronjob.yaml', {});
+    expect(installed).toContain('Successfully created aws snapshot');
+
+    await operator.follow('vault auth enable approle', operator.login);
+    const beforeUpgrade = await operator.follow('before-upgrade', []);
+    const [snapshotName] = /raft_snapshot-\d+\.snap/.exec(beforeUpgrade) ?? expect.fail(beforeUpgrade);
+
+    await operator.kubectl('create', 'secret', 'generic', 'kms', `--from-literal=token=${KMS_TOKEN}`);
+    const ports = [9000, kmsPort].map((port) => ({ port, protocol: 'TCP' }));
+    const drilled = await operator.installAsDocumented('vault-drill', 'drill.yaml', {
+      drill: {
+        seal: seal.replace(/^ *token = .*\n/m, ''),
+        extraSecretEnvironmentVars: [{ envName: 'VAULT_TOKEN', secretName: 'kms', secretKey: 'token' }],
+      },
+      config: { drill: { probe: [`${kubernetes.node}:5432`] } },
+      networkPolicy: { egress: [{ to: [{ ipBlock: { cidr: `${kubernetes.node}/32` } }], ports }] },
+    });
+    expect(drilled).toContain(`restoring ${snapshotName}`);
+    expect(drilled).toMatch(/"result":"restored and read".*"canary from /);
+    expect(drilled).not.toMatch(/not checked|delete its data/);
+  },
+);
+
+itConcurrent(
   'bootstraps a lost cluster when its pods start, but not if only one pod has lost its volume',
   async () => {
     const image = 'openbao/openbao:auto-unseal';
@@ -514,7 +568,7 @@ itConcurrent(
       replicas: 3,
       hasTls: true,
       hasRetryJoin: true,
-      seal: await startKms(),
+      seal: await startKms(8300),
     });
     const operator = new Operator(namespace, servers);
     await operator.createNamespace();

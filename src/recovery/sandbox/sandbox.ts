@@ -362,7 +362,7 @@ async function logInWithoutKeys(
     const { code, message, advice } = toExpectedError(error, signal);
     // The usual advice for a rejected login is about the live cluster, which this server is not.
     throw new SnapshotError('not_opened', `unsealed, but cannot log in: ${message}`, {
-      advice: role_id && code === 'secret_unavailable' ? advice : LOGIN_ADVICE,
+      advice: role_id && code !== 'vault_login_failed' ? advice : LOGIN_ADVICE,
     });
   }
 }

@@ -16,6 +16,9 @@ interface CodeMeaning {
   readonly advice: Advice;
 }
 
+export const LOST_QUORUM_ADVICE =
+  'If no node is active, the cluster has lost its quorum: see docs/recover.md#3-has-a-disk-survived';
+
 /**
  * All error codes. They are public and never change their meaning. There is a code for each case that a
  * script, a retry or an alert has to distinguish. Errors that only differ in their fix share a code.
@@ -63,7 +66,8 @@ const MEANINGS = {
     exitCode: 69,
     isRetryable: true,
     advice:
-      'check the other nodes. If one is the leader, set "addr" to the local node, not to a load balancer',
+      'check the other nodes. If one is the leader, set "addr" to the local node, not to a load balancer. ' +
+      LOST_QUORUM_ADVICE,
   },
   vault_denied: {
     exitCode: 77,

@@ -19,6 +19,7 @@ import {
 import type { ClusterFacts } from '../snapshot/manifest.ts';
 import * as api from '../vault/api.ts';
 import { describeCluster } from '../vault/cluster-facts.ts';
+import { hasCondition } from '../vault/errors.ts';
 import type { Call, Command, Server } from '../vault/http/server.ts';
 import { replaceRecords } from './sandbox/replace-records.ts';
 import type { Snapshot } from './select/read-snapshot.ts';
@@ -39,6 +40,9 @@ const STUCK_HINT =
 const REMOVED_ADVICE =
   'stop the server and empty its data directory. ' +
   'Block its connections to the source cluster, start it, and run this again';
+const READ_TIMEOUT_ADVICE =
+  'set http_read_timeout = "1h" in the "listener" stanza of each node, restart them, and run this again';
+export const REKEY_ADVICE = 'run "vault operator rekey" on the cluster, and take a new snapshot';
 
 /** Whether a server accepts a token. The state is `unknown` while the server is unavailable. */
 type TokenState = 'valid' | 'invalid' | 'unknown';
@@ -81,9 +85,14 @@ export class RecoveryServer {
     return this.server.endpoint.address;
   }
 
+  get #isIsolated(): boolean {
+    return this.address.startsWith('unix:');
+  }
+
   makeError(code: ErrorCode, fact: string, advice?: string): SnapshotError {
-    const isIsolated = this.address.startsWith('unix:');
-    const location = isIsolated ? { subject: 'isolated server' } : { subject: 'vault', path: this.address };
+    const location = this.#isIsolated
+      ? { subject: 'isolated server' }
+      : { subject: 'vault', path: this.address };
     return new SnapshotError(code, fact, { ...location, advice });
   }
 
@@ -177,9 +186,18 @@ export class RecoveryServer {
   }
 
   async isActive(): Promise<boolean> {
+    return (await this.#readRole()) === 'active';
+  }
+
+  async isStandby(): Promise<boolean> {
+    return (await this.#readRole()) === 'standby';
+  }
+
+  async #readRole(): Promise<'active' | 'standby' | 'unavailable'> {
     const request = this.run({ ...api.health(), timeoutMs: POLL_REQUEST_TIMEOUT_MS });
     const health = await ignoreFailure(request, this.signal);
-    return health !== undefined && !health.sealed && !health.standby;
+    if (health === undefined || health.sealed) return 'unavailable';
+    return health.standby ? 'standby' : 'active';
   }
 
   async awaitActive(timeoutMs: number, timeoutError: () => SnapshotError): Promise<void> {
@@ -237,6 +255,7 @@ export class RecoveryServer {
         if (progress !== enteredCount) return 'unknown';
       }
     } catch (error) {
+      if (hasCondition(error, 'no wrapped root key')) throw this.#legacyKeysError();
       if (toExpectedError(error, this.signal).httpStatus !== 400) throw error;
       // The status 400 means that the server has combined a full set of keys, and rejected them. If that
       // happens before we have sent all our keys, the set included someone else's keys, so ours might still
@@ -244,6 +263,18 @@ export class RecoveryServer {
       if (enteredCount < neededKeys.length) return 'unknown';
     }
     return 'wrong keys';
+  }
+
+  /**
+   * A cluster from before Vault 1.3 has no wrapped root key until it is rekeyed. A server that has restored its
+   * snapshot keeps looking for that key, because it only reads the settings of its seal when it starts.
+   */
+  #legacyKeysError(): SnapshotError {
+    const fact = 'needs a restart before it accepts unseal keys from before Vault 1.3';
+    const advice = this.#isIsolated
+      ? `${REKEY_ADVICE}. "vault-snapshotd bootstrap" can still restore this one into Vault`
+      : `restart the server, and run this again. Later, ${REKEY_ADVICE}: drills and OpenBao need newer keys`;
+    return this.makeError('restore_failed', fact, advice);
   }
 
   /**
@@ -282,7 +313,7 @@ export class RecoveryServer {
       response.body.destroy();
       return { isSent };
     } catch (error) {
-      return { failure: toExpectedError(error, this.signal), isSent };
+      return { failure: adviseOnTimeout(toExpectedError(error, this.signal)), isSent };
     }
   }
 
@@ -311,6 +342,17 @@ export class RecoveryServer {
     const token = Buffer.from(encodedToken, 'base64').map((byte, index) => byte ^ password[index]!);
     return new Secret(Buffer.from(token).toString('latin1'));
   }
+}
+
+/**
+ * Adds advice to the error of an upload that the listener's `http_read_timeout` might have ended. The server
+ * says so, but it also closes the connection, so its response often gets lost.
+ */
+function adviseOnTimeout(failure: SnapshotError): SnapshotError {
+  if (hasCondition(failure, 'upload timeout')) return failure.reworded({ advice: READ_TIMEOUT_ADVICE });
+  if (failure.httpStatus !== undefined || !hasCode(failure, 'vault_unreachable')) return failure;
+  const advice = `check that the server is running. If the upload took 30 s or more, ${READ_TIMEOUT_ADVICE}`;
+  return failure.reworded({ advice });
 }
 
 /** Any working server loads data faster than this, even if it consists of millions of small records. */

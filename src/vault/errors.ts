@@ -40,14 +40,18 @@ type Condition =
   | 'invalid token'
   | 'lost version'
   | 'no network'
+  | 'no wrapped root key'
   | 'not JSON'
   | 'other seal key'
-  | 'response too long';
+  | 'response too long'
+  | 'upload timeout';
 
 const CONDITIONS: readonly (readonly [pattern: RegExp, Condition])[] = [
   [/invalid token/, 'invalid token'],
   [/could not find version data/, 'lost version'],
   [/could not verify hash file/, 'other seal key'],
+  [/failed to create cipher: crypto\/aes: invalid key size 0/, 'no wrapped root key'],
+  [/failed to (decompress|read) snapshot.*: read (tcp|unix) \S+ i\/o timeout/, 'upload timeout'],
   [/\bdial (tcp|udp|unix)\b|network is unreachable|connection refused/i, 'no network'],
 ];
 

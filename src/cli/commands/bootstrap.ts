@@ -78,16 +78,28 @@ function describeOutcome(outcome: BootstrapResult, address: string): Result {
 /** Lists what the operator has to do now that the first node has the snapshot. */
 function listNextSteps({ takenAt, seal, kit }: Snapshot): readonly string[] {
   const time = `${takenAt.toISOString().slice(0, 16)}Z`;
-  const unsealHint = seal?.type === 'shamir' ? ', and unseal them with the same keys' : '';
-  const steps = [`if there are other nodes, join them with empty data directories${unsealHint}`];
+  const usesShamir = seal?.type === 'shamir';
+  const join = 'if there are other nodes, join them with empty data directories';
+  // With auto-unseal, a restore does not seal the server, so it can keep the temporary cluster's TLS key for
+  // raft. It only loads the snapshot's key if that was ever rotated, which first happens after a day. New nodes
+  // get the snapshot's key, and so could not connect.
+  const steps = usesShamir
+    ? [`${join}, and unseal them with the same keys`]
+    : [
+        'restart this node, and any that have already joined it: until then, new nodes might stay sealed',
+        join,
+      ];
   if (kit) steps.push('keep the recovery keys: until you migrate to a new KMS, they unseal the nodes');
   steps.push(
     `let services log in again: tokens created after ${time} no longer work`,
     `manually revoke database and cloud credentials that were issued after ${time}`,
     'start the daemon, then run "vault-snapshotd snapshot". If this is a clone, first give it its own prefix or bucket',
-    // A server keeps the name that it has generated during its initialization in memory.
-    'restart and unseal this node when you can: until then, it reports a temporary cluster name, ' +
-      'unless its configuration sets one',
   );
+  // A server keeps the name that it has generated during its initialization in memory.
+  if (usesShamir)
+    steps.push(
+      'restart and unseal this node when you can: until then, it reports a temporary cluster name, ' +
+        'unless its configuration sets one',
+    );
   return steps;
 }

@@ -55,6 +55,10 @@ interface Nodes {
   readonly peers: readonly RecoveryServer[];
 }
 
+interface BootstrapRun extends Nodes, Pick<BootstrapSettings, 'print'> {
+  readonly snapshot: Snapshot;
+}
+
 /**
  * Which data an initialized server has. It is `empty` while the keys from our own `sys/init` request still
  * work. It is `restored` once the server rejects those keys, because the snapshot has replaced them. It is
@@ -102,7 +106,7 @@ export async function bootstrapServer(
     print,
   }: BootstrapSettings,
 ): Promise<void> {
-  const nodes = { server, peers };
+  const run = { server, peers, snapshot, print };
   requireMatchingSeal(server, await awaitSealStatus(server), snapshot.seal?.type);
   server.throwIfRemoved(await server.status());
 
@@ -111,18 +115,18 @@ export async function bootstrapServer(
     initializeIfEmpty(server, snapshot, progressPath),
   );
 
-  if ((await awaitDataState(nodes, temporaryKeys, isFirstRun)) === 'empty') {
+  if ((await awaitDataState(run, temporaryKeys, isFirstRun)) === 'empty') {
     await checkSoftware(await server.describe());
-    await awaitJoiningPeers(nodes, snapshot, temporaryKeys.token);
+    await awaitJoiningPeers(run, snapshot, temporaryKeys.token);
     await recordSentSnapshot(progressPath, snapshot);
-    await uploadAndAwaitRestore(nodes, snapshot, temporaryKeys, { kmsAdvice, progress, print });
+    await uploadAndAwaitRestore(run, temporaryKeys, { kmsAdvice, progress });
   } else if ((await readSentSnapshot(progressPath))?.sha256 !== snapshot.summary.sha256) {
     const fact = `already has data, and there is no record that it is from ${snapshot.name}`;
     throw server.makeError('refused', fact, `to keep that data, unseal the server. ${START_OVER_ADVICE}`);
   }
 
   await progress.track('waiting for the server to become active', () =>
-    unsealRestoredServer(nodes, snapshot, keys, temporaryKeys),
+    unsealRestoredServer(run, keys, temporaryKeys),
   );
   await rm(progressPath, { force: true });
 }
@@ -289,10 +293,11 @@ async function initializeServer(
 
 /** Waits until the cluster shows whether it still needs the snapshot, or has got it from an earlier run. */
 async function awaitDataState(
-  { server, peers }: Nodes,
+  run: BootstrapRun,
   temporaryKeys: TemporaryKeys,
   isFirstRun: boolean,
 ): Promise<'empty' | 'restored'> {
+  const { server, peers } = run;
   const check = async () => {
     const state = await readDataState(await findLeadingNode(server, peers), temporaryKeys);
     if (state === 'unknown') return undefined;
@@ -302,8 +307,7 @@ async function awaitDataState(
     if (state === 'restored' && isFirstRun) return undefined;
     return state;
   };
-  const timeoutError = () => server.makeError('failed', 'not ready after initialization', CHECK_LOG_ADVICE);
-  return await server.pollUntil(check, READY_TIMEOUT_MS, timeoutError);
+  return await pollUntilActive(run, check);
 }
 
 /**
@@ -375,19 +379,21 @@ const APPLY_START_TIMEOUT_MS = 30_000;
  * only thrown if the server stays empty.
  */
 async function uploadAndAwaitRestore(
-  { server, peers }: Nodes,
-  snapshot: Snapshot,
+  run: BootstrapRun,
   temporaryKeys: TemporaryKeys,
-  { kmsAdvice, progress, print }: Pick<BootstrapSettings, 'kmsAdvice' | 'progress' | 'print'>,
+  { kmsAdvice, progress }: Pick<BootstrapSettings, 'kmsAdvice' | 'progress'>,
 ): Promise<void> {
+  const { server, peers, snapshot, print } = run;
   const leader = await findLeadingNode(server, peers);
   // The temporary Shamir keys never match a snapshot, so such a restore must be forced. With auto-unseal, it
   // is not forced, so that the server first tests whether its KMS can decrypt the snapshot. Otherwise, it
   // would apply the snapshot and never unseal.
-  const accepts = snapshot.seal?.type === 'shamir' ? 'other keys' : 'only its own keys';
+  const usesShamir = snapshot.seal?.type === 'shamir';
+  const accepts = usesShamir ? 'other keys' : 'only its own keys';
   const { failure } = await leader.upload(snapshot, temporaryKeys.token, accepts, progress);
   if (hasCondition(failure, 'other seal key'))
     throw leader.makeError('restore_failed', 'its KMS cannot decrypt the snapshot', kmsAdvice);
+  if (failure && hasCondition(failure, 'upload timeout')) throw failure;
 
   const trackEmpty = trackDuration(systemClock);
   const explainFailure = () => failure ?? notAppliedError(leader);
@@ -395,9 +401,11 @@ async function uploadAndAwaitRestore(
     const status = await server.status();
     server.throwIfRemoved(status);
     const state = await readDataState(await findLeadingNode(server, peers), temporaryKeys);
-    // A server with auto-unseal was unsealed before the upload. So if it is sealed now, assume that applying
-    // the snapshot has sealed it. `unsealRestoredServer` checks that assumption.
-    if (state === 'restored' || (status && isWaitingForKms(status))) return 'applied';
+    if (state === 'restored') return 'applied';
+    // A server with auto-unseal was active before the upload. So if it is sealed now, or a standby without a
+    // leader, assume that applying the snapshot has caused that. `unsealRestoredServer` checks that assumption.
+    if (status && isWaitingForKms(status)) return 'applied';
+    if (!usesShamir && state === 'unknown' && (await leader.isStandby())) return 'applied';
     if (trackEmpty(state === 'empty') >= APPLY_START_TIMEOUT_MS) throw explainFailure();
     return undefined;
   };
@@ -410,18 +418,17 @@ function notAppliedError(server: RecoveryServer): SnapshotError {
 }
 
 async function unsealRestoredServer(
-  nodes: Nodes,
-  snapshot: Snapshot,
+  run: BootstrapRun,
   keys: readonly Secret[],
   temporaryKeys: TemporaryKeys,
 ): Promise<void> {
-  const { server } = nodes;
+  const { server, snapshot } = run;
   const { manifest } = snapshot;
   const status = await awaitSealStatus(server);
   const usesShamir = status.type === 'shamir';
   if (status.sealed && usesShamir) await enterUnsealKeys(server, status, snapshot, keys);
 
-  const leader = await awaitActiveNode(nodes, snapshot);
+  const leader = await awaitActiveNode(run);
   if (!usesShamir) {
     // A restart also seals such a server for a moment. After that, it would still be the temporary cluster.
     const tokenState = await ignoreFailure(leader.checkToken(temporaryKeys.token), server.signal);
@@ -446,32 +453,62 @@ async function enterUnsealKeys(
   const neededKeys = `${threshold} of ${shares} unseal keys${fingerprint}`;
   if (keys.length < threshold) throw server.makeError('not_opened', `needs ${neededKeys}`);
 
-  const outcome = await server.awaitUnseal(keys, READY_TIMEOUT_MS, () => notActiveError(server));
+  const outcome = await server.awaitUnseal(keys, READY_TIMEOUT_MS, () =>
+    server.makeError('restore_failed', 'does not process the unseal keys', CHECK_LOG_ADVICE),
+  );
   if (outcome === 'wrong keys')
     throw server.makeError('wrong_unseal_keys', `wrong unseal keys: needs ${neededKeys}`);
 }
 
-const RESTART_ADVICE = `${CHECK_LOG_ADVICE} for the cause, then restart it and run this again`;
-
 /** Waits for an active node, and returns it. If the server has restarted, a peer can win the election. */
-async function awaitActiveNode({ server, peers }: Nodes, snapshot: Snapshot): Promise<RecoveryServer> {
+async function awaitActiveNode(run: BootstrapRun): Promise<RecoveryServer> {
+  return await pollUntilActive(run, async () => {
+    const leader = await findLeadingNode(run.server, run.peers);
+    return (await leader.isActive()) ? leader : undefined;
+  });
+}
+
+/** An election takes less than this, even with raft's default timeouts. */
+const NOT_ACTIVE_HINT_DELAY_MS = 20_000;
+const NOT_ACTIVE_ADVICE =
+  `${CHECK_LOG_ADVICE}. For "failed to setup audit table", create the directory of the audit log, and let the ` +
+  'server write there. For "failed to decode plugin entry", see docs/openbao.md#external-plugins. ' +
+  'With auto-unseal, restart the server afterwards';
+
+/**
+ * Waits until `check`, which needs an active node, returns something. A server that cannot load the snapshot's
+ * audit devices or plugins never becomes active, and only its log says why. So after a while, this prints what to
+ * look for. If the operator removes the cause in time, the bootstrap continues.
+ */
+async function pollUntilActive<Result>(
+  { server, snapshot, print }: BootstrapRun,
+  check: () => Promise<Result | undefined>,
+): Promise<Result> {
   let status: api.SealStatus | undefined;
-  const findActiveNode = async () => {
-    const leader = await findLeadingNode(server, peers);
-    if (await leader.isActive()) return leader;
+  const checkAndWatch = async () => {
+    const result = await check();
+    if (result !== undefined) return result;
     status = await server.status();
     server.throwIfRemoved(status);
     return undefined;
   };
   const timeoutError = () => {
-    if (status === undefined) return server.makeError('restore_failed', 'stopped responding', RESTART_ADVICE);
-    if (isWaitingForKms(status)) return server.makeError('restore_failed', 'stays sealed', RESTART_ADVICE);
-    return notActiveError(server);
+    if (status) return notActiveError(server, status);
+    const advice = `${CHECK_LOG_ADVICE} for the cause, then restart it and run this again`;
+    return server.makeError('restore_failed', 'stopped responding', advice);
   };
-  // A server loads all its entities and mounts before it becomes active.
-  return await server.pollUntil(findActiveNode, READY_TIMEOUT_MS + extraTimeMsFor(snapshot), timeoutError);
+
+  const hint = `${server.address} is not active yet: ${NOT_ACTIVE_ADVICE}`;
+  const hintTimer = setTimeout(() => print?.(hint), NOT_ACTIVE_HINT_DELAY_MS);
+  try {
+    // A server loads all its entities and mounts before it becomes active.
+    return await server.pollUntil(checkAndWatch, READY_TIMEOUT_MS + extraTimeMsFor(snapshot), timeoutError);
+  } finally {
+    clearTimeout(hintTimer);
+  }
 }
 
-function notActiveError(server: RecoveryServer): SnapshotError {
-  return server.makeError('restore_failed', 'has the snapshot, but does not become active', CHECK_LOG_ADVICE);
+function notActiveError(server: RecoveryServer, { sealed }: api.SealStatus): SnapshotError {
+  const fact = sealed ? 'stays sealed' : 'does not become active';
+  return server.makeError('restore_failed', fact, `${NOT_ACTIVE_ADVICE}. Then run this again`);
 }

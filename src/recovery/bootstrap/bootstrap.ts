@@ -14,7 +14,7 @@
 
 import { existsSync } from 'node:fs';
 import { HOUR_MS } from '../../base/units.ts';
-import { ignoreFailure, SnapshotError } from '../../errors.ts';
+import { ignoreFailure, LOST_QUORUM_ADVICE, SnapshotError } from '../../errors.ts';
 import type { SealStatus } from '../../vault/api.ts';
 import { connect, parseAddress } from '../../vault/http/server.ts';
 import { thisHost } from '../../vault/leader.ts';
@@ -23,7 +23,7 @@ import { RecoveryServer } from '../recovery-server.ts';
 import { withSnapshot } from '../select/choose.ts';
 import { readTimeline } from '../select/read-timeline.ts';
 import { listClusterIds } from '../select/timeline.ts';
-import { confirmFirstPeer, findPeerByHostname } from './peers.ts';
+import { confirmFirstPeer, findPeerByHostname, hasActiveLeader } from './peers.ts';
 import { progressFilePath } from './progress-file.ts';
 import {
   type BootstrapJob,
@@ -117,6 +117,11 @@ function expectsSnapshots({ recovery, options }: BootstrapJob): boolean {
   return options.keys !== undefined || recovery.confirm !== undefined;
 }
 
+/** With `--wait`, the command might run at every start of a node that is in use, and then it must not fail. */
+function expectsRestoredServer(job: BootstrapJob): boolean {
+  return expectsSnapshots(job) && !job.options.wait;
+}
+
 function noSnapshotsError(recovery: Recovery): SnapshotError {
   return new SnapshotError('not_found', describeNoSnapshots(recovery), {
     advice: 'check the path, bucket and prefix in the configuration, or name a file with --snapshot ./FILE',
@@ -153,14 +158,13 @@ async function explainInitializedServer(
   const hasChosen = Boolean(options.snapshot || options.before) && !isLaterPeer;
   const chosenName = hasChosen ? await requireChosenSnapshot(job, serverClusterId) : undefined;
 
-  // With `--wait`, the command might run at every start of a node that is in use.
-  const expectsRestoredServer = expectsSnapshots(job) && !options.wait;
   if (!serverClusterId) {
     const fact = 'is already initialized, but sealed';
     const advice = 'unseal it, and run this again to check whether it has the restored data';
-    if (expectsRestoredServer) throw server.makeError('not_opened', fact, advice);
+    if (expectsRestoredServer(job)) throw server.makeError('not_opened', fact, advice);
     return `${address} ${fact}: ${advice}`;
   }
+  if (!(await hasActiveLeader(server))) return explainMissingLeader(job, server);
   if (chosenName) return `${address} was already bootstrapped from ${chosenName}`;
 
   // The server is already running, and this comparison is only an extra check. So an unreachable destination
@@ -168,7 +172,7 @@ async function explainInitializedServer(
   const timeline = await ignoreFailure(readTimeline(recovery, {}), recovery.signal);
   const snapshotClusterId = timeline && listClusterIds(timeline)[0];
   if (snapshotClusterId === serverClusterId) return `${address} is already initialized`;
-  if (timeline?.entries.length === 0 && expectsRestoredServer) throw noSnapshotsError(recovery);
+  if (timeline?.entries.length === 0 && expectsRestoredServer(job)) throw noSnapshotsError(recovery);
   if (!snapshotClusterId) return `${address} is already initialized, and was not compared with any snapshot`;
 
   const message = `${address}: belongs to cluster ${serverClusterId}, but the snapshots are from ${snapshotClusterId}`;
@@ -176,6 +180,17 @@ async function explainInitializedServer(
     advice:
       'if you do not need this cluster, stop the server, empty its data directory, start it and run this again',
   });
+}
+
+/**
+ * Returns why there is nothing to do for a cluster without a leader, or throws that if this is a recovery. A
+ * bootstrap is the wrong way out of a lost quorum, because the surviving node has newer data than any snapshot.
+ */
+function explainMissingLeader(job: BootstrapJob, node: RecoveryServer): string {
+  const fact = 'is already initialized, but no active node of its cluster responds';
+  const advice = `keep its data, and check the other nodes. ${LOST_QUORUM_ADVICE}`;
+  if (expectsRestoredServer(job)) throw node.makeError('vault_no_leader', fact, advice);
+  return `${node.address} ${fact}: ${advice}`;
 }
 
 /**
@@ -223,8 +238,14 @@ async function findReasonToJoin(job: BootstrapJob): Promise<string | undefined> 
     // would then wait here until the timeout, so the message tells the operator how to avoid that.
     print(`waiting for ${url}: if it is new and starts after this node, remove it from --peers`);
     const peer = new RecoveryServer(connect(url, loaded.values.tls), signal);
-    const { initialized } = await awaitResponse(peer, options).finally(() => peer.server.close());
-    if (initialized) return `${url} is already initialized: join this server to its cluster`;
+    try {
+      const { initialized, sealed } = await awaitResponse(peer, options);
+      if (!initialized) continue;
+      if (!sealed && !(await hasActiveLeader(peer))) return explainMissingLeader(job, peer);
+      return `${url} is already initialized: join this server to its cluster`;
+    } finally {
+      peer.server.close();
+    }
   }
   // This check comes last, because the names of new nodes might only resolve once those nodes are running.
   if (parseAddress(ownUrl).address !== address) await confirmFirstPeer(peerUrls, thisHost, signal);

@@ -2,11 +2,12 @@
 // all have the same list of peers, and only the first node in that list can create a cluster. The first node
 // only does so after all other nodes have reported that they are empty.
 
-import { SnapshotError, toExpectedError } from '../../errors.ts';
+import { poll } from '../../base/time/clock.ts';
+import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import * as api from '../../vault/api.ts';
 import { parseAddress } from '../../vault/http/server.ts';
-import { locateHost, type Network } from '../../vault/leader.ts';
-import type { RecoveryServer } from '../recovery-server.ts';
+import { ELECTION_POLLING, locateHost, type Network } from '../../vault/leader.ts';
+import { RecoveryServer } from '../recovery-server.ts';
 
 /**
  * Returns the URL in `peerUrls` that belongs to this host: the URL with this host's name, or else
@@ -88,6 +89,21 @@ export async function readNodeState(node: RecoveryServer): Promise<'empty' | 'in
   } catch (error) {
     return toExpectedError(error, node.signal);
   }
+}
+
+/** Returns whether this unsealed node is active, or names a leader that is. Waits a few seconds for an election. */
+export async function hasActiveLeader(node: RecoveryServer): Promise<boolean> {
+  const { server, signal } = node;
+  const isLedByActiveNode = async () => {
+    if (await node.isActive()) return true;
+    const { leader_address: leaderUrl } = await node.run(api.leader());
+    if (!leaderUrl) return false;
+    // The leader itself must be asked, because a standby keeps naming a leader that is lost.
+    const leader = new RecoveryServer(server.peer(leaderUrl), signal);
+    return await leader.isActive().finally(() => leader.server.close());
+  };
+  const check = async () => ((await ignoreFailure(isLedByActiveNode(), signal)) ? 'found' : undefined);
+  return (await poll(check, ELECTION_POLLING, signal)) === 'found';
 }
 
 export async function findLeadingNode(

@@ -5,11 +5,16 @@ import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import {
+  isLegacyShamir,
+  SEAL_CONFIG_KEY,
+  WRAPPED_ROOT_KEY,
+} from '../../snapshot/archive/archive-contents.ts';
 import { hasUnknownSeal } from '../../snapshot/archive/unknown-contents.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import { locateFolder } from '../../storage/snapshots/folder.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
-import type { RecoveryServer } from '../recovery-server.ts';
+import { REKEY_ADVICE, type RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
 import { tryConnect } from '../sandbox/require-isolation.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
@@ -171,6 +176,7 @@ function makeSoftwareCheck({ recovery, server, options }: BootstrapJob, snapshot
   let isDowngradeConfirmed = false;
   return async (software) => {
     requireProduct(snapshot, software.product, options);
+    if (software.product === 'openbao') requireKeysForOpenBao(snapshot);
     const downgrade = findDowngrade(server, snapshot, software);
     if (downgrade === undefined || isDowngradeConfirmed) return;
 
@@ -188,6 +194,15 @@ function requireProduct({ manifest }: Snapshot, product: string, options: Bootst
   if (sourceProduct === undefined || product === (options.product ?? sourceProduct)) return;
   throw new SnapshotError('refused', `the snapshot is from ${sourceProduct}, not from ${product}`, {
     advice: `to switch products, test it with "drill --rehearse", then add --product ${product}`,
+  });
+}
+
+function requireKeysForOpenBao({ summary: { product, sealedRecords } }: Snapshot): void {
+  const hasLegacyKeys =
+    isLegacyShamir(sealedRecords.get(SEAL_CONFIG_KEY)) && !sealedRecords.has(WRAPPED_ROOT_KEY);
+  if (product !== 'vault' || !hasLegacyKeys) return;
+  throw new SnapshotError('refused', 'OpenBao cannot use unseal keys from before Vault 1.3', {
+    advice: `${REKEY_ADVICE}. If the cluster is lost, bootstrap a Vault server first`,
   });
 }
 

@@ -2,6 +2,7 @@
 // canary matches the one in the manifest, the snapshot has the latest writes and can be decrypted.
 
 import * as v from 'valibot';
+import { fieldOf } from '../../base/fields.ts';
 import type { Note } from '../../base/note.ts';
 import { JsonObject, parseJson, tryParse } from '../../base/schema.ts';
 import type { Secret } from '../../base/secret.ts';
@@ -25,7 +26,7 @@ import { passRecords, type Snapshot } from '../select/read-snapshot.ts';
 const KV_READY_TIMEOUT_MS = 60_000;
 
 const RestoredCanarySchema = v.object({ value: v.string(), round_id: v.string() });
-/** Only the paths of the mounts are parsed, so that an unusual entry does not fail the drill. */
+/** Only the paths of the mounts are validated, so that an unusual entry does not fail the drill. */
 const MountPathsResponse = v.object({ data: JsonObject });
 
 type CanaryReader = (canary: CanaryPath) => Promise<unknown>;
@@ -140,6 +141,10 @@ const DENIED_TABLE_WARNING = {
   message: 'its mounts are not checked: the role of the drill cannot list them',
   fix: 'add "read" on this path to the policy of the role. It applies from the next snapshot',
 };
+const AGENT_REGISTRY_WARNING = {
+  message: 'only exists in Vault, which has mounted it by itself since version 2.0',
+  fix: 'once the cluster runs OpenBao, run "bao secrets disable agent-registry"',
+};
 const NO_RESPONSE_ADVICE =
   'run the drill again. If this happens again, test the mount in "vault-snapshotd shell"';
 
@@ -200,7 +205,7 @@ async function checkMountTable(
   }
 
   const table = parseResponse(MountPathsResponse, response, tablePath).data;
-  for (const mount of Object.keys(table)) {
+  for (const [mount, entry] of Object.entries(table)) {
     const path = `${namespace}${prefix}${mount}`;
     if (!isSafeFolder(mount)) {
       report.uncheckedWarnings.push({ subject: path, ...UNSAFE_NAME_WARNING });
@@ -212,7 +217,11 @@ async function checkMountTable(
     } catch (error) {
       const { code, httpStatus, message, advice } = toExpectedError(error, server.signal);
       // `check_failed` is the code for Vault's "backend is nil", which means that the plugin is not loaded.
-      if (code === 'check_failed') report.brokenMounts.push({ path, advice });
+      const lacksPlugin = code === 'check_failed';
+      // Vault refuses to disable this mount, so a rehearsal with OpenBao could never pass if it counted as broken.
+      if (lacksPlugin && fieldOf(entry, 'type') === 'agent_registry')
+        report.uncheckedWarnings.push({ subject: path, ...AGENT_REGISTRY_WARNING });
+      else if (lacksPlugin) report.brokenMounts.push({ path, advice });
       else if (STATUSES_WITHOUT_HELP.includes(httpStatus ?? 0)) report.mountCount += 1;
       // A timeout, a rate limit or a server error proves neither that the mount works, nor that it is broken.
       else

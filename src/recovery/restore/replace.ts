@@ -14,6 +14,7 @@ import type { Manifest } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
 import { findRestoreEvidence } from '../../vault/canary.ts';
 import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
+import { hasCondition } from '../../vault/errors.ts';
 import type { VaultRequest } from '../../vault/http/server.ts';
 import { findEngine } from '../../vault/kv.ts';
 import { withCanaryAccess } from '../live-canary.ts';
@@ -95,7 +96,7 @@ const GRACE_AFTER_SUCCESS_MS = 2 * MINUTE_MS;
 /** Returns the grace period: how long after the upload the server might still begin to apply the snapshot. */
 function chooseGraceMs(failure: SnapshotError | undefined, isSent: boolean): number {
   if (failure === undefined) return GRACE_AFTER_SUCCESS_MS;
-  if (!isSent || isRefusalByVault(failure)) return 0;
+  if (!isSent || isRefusalByVault(failure) || hasCondition(failure, 'upload timeout')) return 0;
   return GRACE_AFTER_FAILURE_MS;
 }
 
@@ -256,8 +257,7 @@ function explainUnchangedState({ server }: RestoreTarget, failure: SnapshotError
 }
 
 function adviseOnFailedUpload({ httpStatus, code, advice }: SnapshotError): string {
-  if (httpStatus === undefined)
-    return 'raise "http_read_timeout" in the listener stanza if the upload took 30 s. Then run this again';
+  if (httpStatus === undefined) return advice;
   if (code === 'vault_denied')
     return 'give your token "update" on sys/storage/raft/snapshot and sys/storage/raft/snapshot-force';
   const isFromProxy = code === 'vault_unreachable' || httpStatus === 502 || httpStatus === 504;

@@ -79,6 +79,10 @@ const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = 
     'use vault-snapshotd-drill.service, or copy its SystemCallFilter= and RestrictNamespaces= lines to your unit',
   ],
   [
+    /failed to decode plugin entry/,
+    'add "plugin_auto_register = false" to the file in "drill.seal_file": see docs/openbao.md#external-plugins',
+  ],
+  [
     /error (configuring|parsing) seal/i,
     'check that the KMS key exists and that this host, or the credentials in "drill.seal_file", can use it. ' +
       'If the key is lost, add --keys FILE with the emergency kit',

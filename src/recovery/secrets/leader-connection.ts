@@ -5,7 +5,7 @@
 import type { Secret } from '../../base/secret.ts';
 import { poll } from '../../base/time/clock.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
-import { ignoreCodes, ignoreFailure, SnapshotError } from '../../errors.ts';
+import { ignoreCodes, ignoreFailure, LOST_QUORUM_ADVICE, SnapshotError } from '../../errors.ts';
 import * as api from '../../vault/api.ts';
 import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
 import { connectLeader } from '../../vault/leader.ts';
@@ -92,7 +92,7 @@ export class LeaderConnection {
       'vault_no_leader',
       `vault: no leader found within ${ELECTION_POLL.timeoutMs / 1000} s`,
       {
-        advice: 'run "vault status" or "bao status" on each node. If one is active, add it to "addr"',
+        advice: `run "vault status" or "bao status" on each node. If one is active, add it to "addr". ${LOST_QUORUM_ADVICE}`,
       },
     );
   }

@@ -98,6 +98,22 @@ export class ForgedArchive {
     this.#records.set(WRAPPED_ROOT_KEY, encodeProtobufField(1, encrypt(key, this.#rootKeys)));
   }
 
+  /** Stores the keys as Vault did before 1.3, when the unseal keys combined into the root key itself. */
+  useLegacyShamir(): void {
+    const rootKey = Buffer.from(JSON.parse(String(this.#rootKeys))[0], 'base64');
+    const record = this.#records.get(KEYRING_KEY)!;
+    const keyring = JSON.parse(String(decrypt(rootKey, record.subarray(5), KEYRING_KEY)));
+    const Value = this.#unsealKey.toString('base64');
+    const encrypted = encrypt(this.#unsealKey, JSON.stringify({ ...keyring, MasterKey: Value }), KEYRING_KEY);
+    this.#records.set(KEYRING_KEY, Buffer.concat([record.subarray(0, 5), encrypted]));
+    for (const key of ['core/master', 'core/root-key'])
+      if (this.#records.has(key))
+        this.set(key, JSON.stringify({ ...JSON.parse(String(this.get(key))), Value }));
+    this.#records.delete(WRAPPED_ROOT_KEY);
+    this.#records.delete('core/shamir-kek');
+    this.changeSeal({ stored_shares: 0 });
+  }
+
   changeSeal(fields: object): void {
     const config = JSON.parse(String(this.#records.get(SEAL_CONFIG_KEY)));
     this.#records.set(SEAL_CONFIG_KEY, Buffer.from(JSON.stringify({ ...config, ...fields })));

@@ -33,19 +33,22 @@ export class PluginServer {
 
   /**
    * Starts the server. The directory `programs` comes first in its PATH. `plugin` is the path of the plugin's
-   * executable. Without it, the plugin is built as a script.
+   * executable. Without it, the plugin is built as a script. `binary` is the path of the server's.
    */
   static async start({
     programs = '/usr/bin',
     plugin,
+    ...server
   }: {
     readonly programs?: string;
     readonly plugin?: string;
+    readonly binary?: string;
   } = {}): Promise<PluginServer> {
     const directory = await mkdtemp(join(tmpdir(), 'plugins-'));
     if (plugin === undefined) await bundlePlugin(join(directory, PLUGIN), process.execPath);
     else await copyFile(plugin, join(directory, PLUGIN));
     const vault = await startVault({
+      ...server,
       env: { PATH: `${programs}:${process.env.PATH}` },
       extraConfig: `plugin_directory = "${directory}"\nlog_level = "trace"`,
     });

@@ -46,6 +46,9 @@ const STUCK_HINT =
 const REMOVED_ADVICE =
   'stop the server and empty its data directory. ' +
   'Block its connections to the source cluster, start it, and run this again';
+const READ_TIMEOUT_ADVICE =
+  'set http_read_timeout = "1h" in the "listener" stanza of each node, restart them, and run this again';
+export const REKEY_ADVICE = 'run "vault operator rekey" on the cluster, and take a new snapshot';
 
 /** Whether a server accepts a token. The state is `unknown` while the server is unavailable. */
 type TokenState = 'valid' | 'invalid' | 'unknown';
@@ -91,9 +94,14 @@ export class RecoveryServer {
     return this.server.endpoint.address;
   }
 
+  get #isIsolated(): boolean {
+    return this.address.startsWith('unix:');
+  }
+
   makeError(code: ErrorCode, fact: string, advice?: string): SnapshotError {
-    const isIsolated = this.address.startsWith('unix:');
-    const location = isIsolated ? { subject: 'isolated server' } : { subject: 'vault', path: this.address };
+    const location = this.#isIsolated
+      ? { subject: 'isolated server' }
+      : { subject: 'vault', path: this.address };
     return new SnapshotError(code, fact, { ...location, advice });
   }
 
@@ -202,9 +210,18 @@ export class RecoveryServer {
   }
 
   async isActive(): Promise<boolean> {
+    return (await this.#readRole()) === 'active';
+  }
+
+  async isStandby(): Promise<boolean> {
+    return (await this.#readRole()) === 'standby';
+  }
+
+  async #readRole(): Promise<'active' | 'standby' | 'unavailable'> {
     const request = this.run({ ...api.health(), timeoutMs: POLL_REQUEST_TIMEOUT_MS });
     const health = await ignoreFailure(request, this.signal);
-    return health !== undefined && !health.sealed && !health.standby;
+    if (health === undefined || health.sealed) return 'unavailable';
+    return health.standby ? 'standby' : 'active';
   }
 
   /**
@@ -275,6 +292,7 @@ export class RecoveryServer {
         if (progress !== enteredCount) return 'unknown';
       }
     } catch (error) {
+      if (hasCondition(error, 'no wrapped root key')) throw this.#legacyKeysError();
       if (toExpectedError(error, this.signal).httpStatus !== 400) throw error;
       // The status 400 means that the server has combined a full set of keys, and rejected them. If that
       // happens before we have sent all our keys, the set included someone else's keys, so ours might still
@@ -290,6 +308,18 @@ export class RecoveryServer {
       () => readSnapshot(this.server.withSingleConnection(), request, signal),
       signal,
     );
+  }
+
+  /**
+   * A cluster from before Vault 1.3 has no wrapped root key until it is rekeyed. A server that has restored its
+   * snapshot keeps looking for that key, because it only reads the settings of its seal when it starts.
+   */
+  #legacyKeysError(): SnapshotError {
+    const fact = 'needs a restart before it accepts unseal keys from before Vault 1.3';
+    const advice = this.#isIsolated
+      ? `${REKEY_ADVICE}. "vault-snapshotd bootstrap" can still restore this one into Vault`
+      : `restart the server, and run this again. Later, ${REKEY_ADVICE}: drills and OpenBao need newer keys`;
+    return this.makeError('restore_failed', fact, advice);
   }
 
   /**
@@ -336,7 +366,7 @@ export class RecoveryServer {
       response.body.destroy();
       return { isSent };
     } catch (error) {
-      return { failure: toExpectedError(error, this.signal), isSent };
+      return { failure: adviseOnTimeout(toExpectedError(error, this.signal)), isSent };
     }
   }
 
@@ -365,6 +395,17 @@ export class RecoveryServer {
     const token = Buffer.from(encodedToken, 'base64').map((byte, index) => byte ^ password[index]!);
     return new Secret(Buffer.from(token).toString('latin1'));
   }
+}
+
+/**
+ * Adds advice to the error of an upload that the listener's `http_read_timeout` might have ended. The server
+ * says so, but it also closes the connection, so its response often gets lost.
+ */
+function adviseOnTimeout(failure: SnapshotError): SnapshotError {
+  if (hasCondition(failure, 'upload timeout')) return failure.reworded({ advice: READ_TIMEOUT_ADVICE });
+  if (failure.httpStatus !== undefined || !hasCode(failure, 'vault_unreachable')) return failure;
+  const advice = `check that the server is running. If the upload took 30 s or more, ${READ_TIMEOUT_ADVICE}`;
+  return failure.reworded({ advice });
 }
 
 /** Any working server loads data faster than this, even if it consists of millions of small records. */

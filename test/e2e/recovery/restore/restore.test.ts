@@ -89,7 +89,10 @@ describe('restore with a single server', () => {
     expect(allowed.code, allowed.stderr).toBe(0);
 
     const onlyForce = await dryRunWith(allowRestore.replace('raft/snapshot', 'raft/snapshot-force'));
-    expect(onlyForce.stderr).toContain('on sys/storage/raft/snapshot: the restore fails unless the cluster');
+    expect(onlyForce).toMatchObject({
+      code: 77,
+      problems: [{ message: expect.stringContaining('lacks "update" on sys/storage/raft/snapshot;') }],
+    });
   });
 
   it('checks the permissions of the token before it takes a safety snapshot', async () => {

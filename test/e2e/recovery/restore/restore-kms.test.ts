@@ -34,21 +34,36 @@ async function rotateKmsKey(node: VaultNode): Promise<void> {
   await untilServing(node);
 }
 
-it('recognizes the cluster after its KMS key was rotated', async () => {
-  const { source, sealFile: seal_file } = cluster;
-  const fixture = await createRecoveryFixture(source, { recovery: {}, drill: { seal_file } });
+it('recognizes the cluster after its KMS key was rotated, without "drill.seal_file"', async () => {
+  const { source } = cluster;
+  const fixture = await createRecoveryFixture(source, { recovery: {} });
   await mountSecret(source);
   await source.write('app/secret', { value: 'before' });
   await fixture.take();
   await source.write('app/secret', { value: 'after' });
+  await source.write('sys/rotate');
   await rotateKmsKey(source);
   const output = await runRestore(fixture, '--confirm', await clusterNameOf(source));
-  expect(output.code, output.stderr).toBe(0);
-  expect(output.stderr).toContain('isolated server');
+  expect(output.code, JSON.stringify(output)).toBe(0);
+  expect(output.stderr).toContain('the KMS key has changed since the snapshot');
   expect(await secretOf(source)).toBe('before');
 });
 
-it('refuses a snapshot from another cluster with the same KMS key', async () => {
+it('changes nothing if the KMS has retired the key version of the snapshot', async () => {
+  const { source, kms } = cluster;
+  const fixture = await createRecoveryFixture(source, { recovery: {} });
+  await fixture.take();
+  await rotateKmsKey(source);
+  const { data } = (await kms.request('GET', 'transit/keys/ours', undefined, kms.rootToken)).json;
+  const { latest_version } = data as { readonly latest_version: number };
+  await kms.write('transit/keys/ours/config', { min_decryption_version: latest_version });
+  const output = await runRestore(fixture, '--confirm', await clusterNameOf(source));
+  expect(output.problems, output.stderr).toMatchObject([
+    { message: expect.stringContaining('nothing was changed'), fix: expect.stringContaining('KMS') },
+  ]);
+});
+
+it('refuses a snapshot from another cluster with the same KMS key before the confirmation', async () => {
   const { source, sealFile: seal_file } = cluster;
   const extraConfig = await readFile(seal_file, 'utf8');
   const otherCluster = await emptyVaultForTest({ nodeId: 'first', extraConfig });
@@ -61,12 +76,11 @@ it('refuses a snapshot from another cluster with the same KMS key', async () => 
   const otherHost = await createRecoveryFixture(otherCluster);
   const file = join(otherHost.destination, await otherHost.take());
 
-  const fixture = await createRecoveryFixture(source, { recovery: {}, drill: { seal_file } });
-  const name = await clusterNameOf(source);
+  const fixture = await createRecoveryFixture(source, { recovery: {} });
   const download = join(fixture.directory, 'vault.snap');
   await copyFile(file, download);
-  const output = await runRestore(fixture, '--confirm', name, '--snapshot', download);
-  expect(output.problems[0]?.message, output.stderr).toContain(
-    String((await otherCluster.request('GET', 'sys/seal-status')).json.cluster_id),
-  );
+  const args = ['restore', '--json', '--config', fixture.config, '--snapshot', download];
+  const output = await fixture.call(args, {}, async () => 'y');
+  expect(output.problems[0]?.message, output.stderr).toContain('is from another cluster');
+  expect(output.stderr).not.toContain('Type the cluster name');
 });

@@ -14,6 +14,7 @@ import type { SnapshotError } from '../errors.ts';
 import { hasUnknownSeal } from '../snapshot/archive/unknown-contents.ts';
 import { replaceKms } from '../snapshot/barrier/emergency-kit.ts';
 import { confirmOrThrow, type Recovery } from './recovery.ts';
+import { acceptsNoKeys } from './recovery-keys.ts';
 import type { Snapshot } from './select/read-snapshot.ts';
 import { findForgedSums } from './select/warning-signs.ts';
 
@@ -24,6 +25,8 @@ export async function getKeys(
 ): Promise<Recovery> {
   const { askForKeys, unseal } = recovery;
   if (askForKeys === undefined) return recovery;
+  if (snapshots.every((snapshot) => acceptsNoKeys(recovery, snapshot)))
+    return { ...recovery, askForKeys: undefined };
   return { ...recovery, unseal: await askForKeys(unseal, snapshots), askForKeys: undefined };
 }
 

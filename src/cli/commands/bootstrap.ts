@@ -7,6 +7,7 @@ import type {
   BootstrapResult,
   KeyCheck,
 } from '../../recovery/bootstrap/restore-selected.ts';
+import { CREATE_RECOVERY_KEYS_STEP, lacksRecoveryKeys } from '../../recovery/recovery-keys.ts';
 import type { Snapshot } from '../../recovery/select/read-snapshot.ts';
 import { forEachCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
@@ -67,7 +68,10 @@ function describeOutcome(outcome: BootstrapResult, address: string): Result {
     return { ...notes, rows: [{ ...row, result }], problems: [] };
   }
 
-  const steps = listNextSteps(outcome.snapshot).map((step, index) => `${index + 1}. ${step}`);
+  const keySteps = lacksRecoveryKeys(outcome.snapshot) ? [CREATE_RECOVERY_KEYS_STEP] : [];
+  const steps = [...listNextSteps(outcome.snapshot), ...keySteps].map(
+    (step, index) => `${index + 1}. ${step}`,
+  );
   return {
     summary: [`${address}: has the snapshot and is unsealed. Next steps:`, ...steps],
     rows: [{ ...row, result: 'restored', seconds: outcome.seconds }],

@@ -4,6 +4,7 @@ import { drillSnapshot } from '../../recovery/drill/drill.ts';
 import { writeAuditLog } from '../../recovery/host-log.ts';
 import { makeKit } from '../../recovery/make-kit.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
+import { requireRecoveryKeys } from '../../recovery/recovery-keys.ts';
 import { checkIsolatedServer, externalServerUrl } from '../../recovery/sandbox/sandbox.ts';
 import { withSnapshot } from '../../recovery/select/choose.ts';
 import type { Snapshot } from '../../recovery/select/read-snapshot.ts';
@@ -58,6 +59,7 @@ async function confirmAndMakeKit(recovery: Recovery, context: CommandContext) {
   // Any existing kit is ignored, so that the snapshot is opened with its KMS.
   const withoutKits = { ...recovery, unseal: { ...recovery.unseal, kits: [] } };
   return await withSnapshot(withoutKits, { ...context.flags, purpose: 'use data' }, async (verified) => {
+    requireRecoveryKeys(withoutKits, verified);
     await confirmKit(verified, recovery.loaded.name, context);
     if (recovery.askForKeys) await checkIsolatedServer(withoutKits, verified);
     writeAuditLog(`creates an emergency kit from ${verified.name}`, context.host);

@@ -1,4 +1,5 @@
 import { writeAuditLog } from '../../recovery/host-log.ts';
+import { acceptsNoKeys } from '../../recovery/recovery-keys.ts';
 import { checkIsolatedServer, withOpenedSnapshot } from '../../recovery/sandbox/sandbox.ts';
 import { requirePrograms, runShell } from '../../recovery/sandbox/shell.ts';
 import { withSnapshot } from '../../recovery/select/choose.ts';
@@ -6,6 +7,11 @@ import { getKeys, unlockSnapshot } from '../../recovery/unlock.ts';
 import { loadSingleCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
 import { withRecovery } from '../recovery/recovery.ts';
+
+const NO_ROOT_TOKEN_NOTICE =
+  'the cluster had no recovery keys when this snapshot was taken, so the shell gets no root token. ' +
+  'It uses the configured credentials. For more permissions, run "bao login" there, ' +
+  'or see docs/openbao.md#self-initialization';
 
 /**
  * Opens a snapshot in an isolated server, and runs a shell or a command against it. Returns its exit code.
@@ -16,6 +22,7 @@ export async function run(context: CommandContext): Promise<number> {
   return await withRecovery(loaded, context, 'ask', (recovery) =>
     withSnapshot(recovery, { ...flags, purpose: 'use data' }, async (verified) => {
       requirePrograms(recovery, command);
+      if (acceptsNoKeys(recovery, verified)) recovery.print(`${verified.name}: ${NO_ROOT_TOKEN_NOTICE}`);
       if (recovery.askForKeys) await checkIsolatedServer(recovery, verified);
       const purpose = command[0] === undefined ? 'a shell' : `the command ${command[0]}`;
       writeAuditLog(`opens ${verified.name} of ${verified.takenAt.toISOString()} for ${purpose}`, host);

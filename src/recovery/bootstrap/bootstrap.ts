@@ -140,7 +140,7 @@ async function requireStillEmpty(job: BootstrapJob): Promise<void> {
 /**
  * Returns why there is nothing to do for a server that is already initialized. Throws if the server belongs
  * to another cluster than the snapshots. That happens if the operator ran `vault operator init` before the
- * bootstrap.
+ * bootstrap, or if OpenBao has initialized itself.
  */
 async function explainInitializedServer(
   job: BootstrapJob,
@@ -174,7 +174,8 @@ async function explainInitializedServer(
   const message = `${address}: belongs to cluster ${serverClusterId}, but the snapshots are from ${snapshotClusterId}`;
   throw new SnapshotError('refused', message, {
     advice:
-      'if you do not need this cluster, stop the server, empty its data directory, start it and run this again',
+      'if you do not need this cluster, stop the server, empty its data directory, start it and run this again. ' +
+      'If its configuration has an "initialize" stanza, remove that first, or OpenBao initializes itself again',
   });
 }
 

@@ -15,6 +15,7 @@ import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import { UNKNOWN_CONTENTS_ADVICE } from '../../snapshot/archive/unknown-contents.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
+import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { checkIsolatedServer, withOpenedSnapshot } from '../sandbox/sandbox.ts';
 import type { SnapshotSelector } from '../select/candidates.ts';
 import { withSnapshot } from '../select/choose.ts';
@@ -108,6 +109,7 @@ async function checkBeforeKeys(
   try {
     return await withSnapshot(quiet, toWalkRequest(options, progress), async (snapshot) => {
       progress.snapshot = snapshot;
+      requireRecoveryKeys(recovery, snapshot);
       await checkIsolatedServer(recovery, snapshot);
       return { snapshot };
     });

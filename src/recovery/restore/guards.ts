@@ -5,7 +5,6 @@
 import { formatCount, formatDuration, HOUR_MS } from '../../base/units.ts';
 import { type ErrorCode, SnapshotError } from '../../errors.ts';
 import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
-import { SNAPSHOT_API_PATH } from '../../vault/errors.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import { isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
 import { readCapabilities } from '../secrets/read-capabilities.ts';
@@ -147,50 +146,19 @@ function checkSafetySnapshot(
 }
 
 /**
- * Throws if the operator's token lacks a permission that the restore certainly needs. If the token lacks a
- * permission that is only needed in some cases, this prints a warning instead. A token that cannot read its own
- * capabilities is not checked.
+ * Throws unless the operator's token has this capability. A token that cannot read its own capabilities is not
+ * checked.
  */
-export async function requirePermissions(
+export async function requirePermission(
   { server, token }: RestoreTarget,
-  { isDryRun, skipsSafetySnapshot }: { readonly isDryRun: boolean; readonly skipsSafetySnapshot: boolean },
-  { print }: Recovery,
+  capability: 'read' | 'update',
+  path: string,
 ): Promise<void> {
-  const lacks = async (capability: string, path: string) => {
-    const capabilities = await readCapabilities({ server, token, namespace: undefined }, path);
-    return capabilities !== undefined && !capabilities.has(capability);
-  };
-  const deniedError = (capability: string, path: string) =>
-    server.makeError(
-      'vault_denied',
-      `your token lacks "${capability}" on ${path}`,
-      'use a token with all permissions in docs/prepare-recovery.md#4-give-yourself-permission',
-    );
-
-  if (await lacks('read', SNAPSHOT_API_PATH)) {
-    // If no safety snapshot is taken, this process has to read a snapshot with the operator's token, to prove
-    // that the chosen snapshot is from this cluster. A safety snapshot provides that proof instead, and a
-    // daemon can take it with the daemon's token.
-    if (isDryRun || skipsSafetySnapshot) throw deniedError('read', SNAPSHOT_API_PATH);
-    print(
-      `your token lacks "read" on ${SNAPSHOT_API_PATH}: ` +
-        'the restore fails unless a daemon on this host takes the safety snapshot',
-    );
-  }
-
-  if (await lacks('update', 'auth/token/create')) throw deniedError('update', 'auth/token/create');
-  // Only the keys can show which of the two endpoints the restore needs.
-  const forcePath = `${SNAPSHOT_API_PATH}-force`;
-  const [lacksPlain, lacksForce] = [
-    await lacks('update', SNAPSHOT_API_PATH),
-    await lacks('update', forcePath),
-  ];
-  if (lacksPlain && lacksForce) throw deniedError('update', SNAPSHOT_API_PATH);
-  const warn = (path: string, condition: string) =>
-    print(
-      `your token lacks "update" on ${path}: ` +
-        `the restore fails ${condition} the cluster was rekeyed since the snapshot`,
-    );
-  if (lacksPlain) warn(SNAPSHOT_API_PATH, 'unless');
-  if (lacksForce) warn(forcePath, 'if');
+  const capabilities = await readCapabilities({ server, token, namespace: undefined }, path);
+  if (capabilities === undefined || capabilities.has(capability)) return;
+  throw server.makeError(
+    'vault_denied',
+    `your token lacks "${capability}" on ${path}`,
+    'use a token with all permissions in docs/prepare-recovery.md#4-give-yourself-permission',
+  );
 }

@@ -14,6 +14,7 @@ import type { Manifest } from '../../snapshot/manifest.ts';
 import * as api from '../../vault/api.ts';
 import { findRestoreEvidence } from '../../vault/canary.ts';
 import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
+import { hasCondition } from '../../vault/errors.ts';
 import type { VaultRequest } from '../../vault/http/server.ts';
 import { findEngine } from '../../vault/kv.ts';
 import { withCanaryAccess } from '../live-canary.ts';
@@ -246,7 +247,19 @@ async function requireKvEngine(
     throw new SnapshotError('refused', "the canary's mount in the manifest is not a KV secrets engine");
 }
 
-function explainUnchangedState({ server }: RestoreTarget, failure: SnapshotError | undefined): SnapshotError {
+function explainUnchangedState(
+  { server, cluster }: RestoreTarget,
+  failure: SnapshotError | undefined,
+): SnapshotError {
+  // Vault's own message recommends forcing the restore, after which the cluster could not unseal.
+  if (cluster.seal_type !== 'shamir' && hasCondition(failure, 'other seal key'))
+    return new SnapshotError('refused', 'nothing was changed: its KMS cannot decrypt the snapshot', {
+      subject: server.address,
+      cause: failure,
+      advice:
+        'enable the version of the KMS key that the cluster used at that time, then run this again. ' +
+        'If it is lost, bootstrap a new cluster with the emergency kit',
+    });
   const reason = failure?.message ?? 'it did not apply the snapshot';
   return new SnapshotError('refused', `nothing was changed: ${reason}`, {
     subject: server.address,

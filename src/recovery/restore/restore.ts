@@ -8,11 +8,13 @@
 
 import { type Note, toNote } from '../../base/note.ts';
 import { literalSecret, type Secret } from '../../base/secret.ts';
+import { toShellWord } from '../../base/text/shell-word.ts';
 import { poll, systemClock } from '../../base/time/clock.ts';
 import { DAY_MS, MINUTE_MS } from '../../base/units.ts';
 import { ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
-import { verifyArchive } from '../../snapshot/archive/archive.ts';
+import { type ArchiveSummary, verifyArchive } from '../../snapshot/archive/archive.ts';
 import type { Manifest, ManualSnapshot } from '../../snapshot/manifest.ts';
+import { SNAPSHOT_API_PATH } from '../../vault/errors.ts';
 import { connectLeader } from '../../vault/leader.ts';
 import { readSnapshot } from '../../vault/snapshot.ts';
 import { writeAuditLog } from '../host-log.ts';
@@ -24,7 +26,7 @@ import { withSnapshot } from '../select/choose.ts';
 import { findDeletionWarning } from '../select/deletion-warning.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
-import { checkGuards, confirmRisks, type Guard, requirePermissions } from './guards.ts';
+import { checkGuards, confirmRisks, type Guard, requirePermission } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';
 import { keepForAWeek, saveCurrentState } from './safety-snapshot.ts';
 import {
@@ -33,6 +35,7 @@ import {
   isCheckedOnlyByServer,
   type RestoreTarget,
   requireSameCluster,
+  wasRekeyedSince,
 } from './target.ts';
 
 export interface RestoreOptions extends SnapshotSelector, ThresholdRules {
@@ -77,7 +80,7 @@ export interface RestorePlan {
   readonly snapshot: Snapshot;
   readonly target: RestoreTarget;
   readonly guards: readonly Guard[];
-  readonly deletionWarning: Note | undefined;
+  readonly warnings: readonly Note[];
 }
 
 export interface CompletedRestore {
@@ -126,34 +129,47 @@ export async function restoreCluster(offline: Recovery, request: RestoreRequest)
       hasDestination: recovery.destinations.length > 0,
     });
     const deletionWarning = await findDeletionWarning(snapshot, options, recovery.signal);
-    const plan = { snapshot, target, guards, deletionWarning };
-    if (guards.some(({ error }) => error)) return { state: 'refused', plan };
-    await requirePermissions(target, { isDryRun, skipsSafetySnapshot }, recovery);
+    const warnings = deletionWarning ? [deletionWarning] : [];
+    if (guards.some(({ error }) => error))
+      return { state: 'refused', plan: { snapshot, target, guards, warnings } };
+    await requirePermission(target, 'read', SNAPSHOT_API_PATH);
+    await requirePermission(target, 'update', 'auth/token/create');
 
     // Without the lock, two restores at the same time would both report success.
     const { server, cluster } = target;
     const release = isDryRun ? undefined : await lockRecovery(recovery, server.address, cluster.cluster_id);
     try {
-      if (!isDryRun) {
-        await confirmRisks(recovery, guards);
-        await operator.confirmPlan(plan);
-      }
+      if (!isDryRun) await confirmRisks(recovery, guards);
       const statesThreshold = snapshot.summary.seal !== undefined;
       if (statesThreshold) await confirmThreshold(recovery, snapshot, cluster, options);
       const cloneEvidence = findCloneEvidence(snapshot, target);
       if (cloneEvidence && !isDryRun) await confirmNotClone(recovery, cloneEvidence);
 
+      const current = await readCurrentState(jobBeforeKeys);
+      requireSameCluster(recovery, snapshot, cluster, current);
+      const wasRekeyed = wasRekeyedSince(snapshot, cluster, current);
+      await requirePermission(target, 'update', `${SNAPSHOT_API_PATH}${wasRekeyed ? '-force' : ''}`);
+
+      // The operator confirms last, so that only the keys or a failure can stop the restore after that.
+      const plan = {
+        snapshot,
+        target,
+        guards,
+        warnings: [...warnings, ...warnOfOtherKmsKey(snapshot, current)],
+      };
+      if (!isDryRun) await operator.confirmPlan(plan);
+
       // 3. Get the keys.
       const job = await unlockJob(jobBeforeKeys);
 
-      // 4. Make the other checks. The safety snapshot comes after the keys, so that it includes what clients
-      // write while people type.
+      // 4. Make the other checks.
       if (!statesThreshold) await confirmThreshold(job.recovery, snapshot, cluster, options);
-      const safetyManifest = isDryRun || skipsSafetySnapshot ? undefined : await saveSafetySnapshot(job);
-      const { wasRekeyed } = await proveSameCluster(job, safetyManifest);
+      requireSameCluster(job.recovery, snapshot, cluster, current);
       if (isDryRun) return describeDryRun(job, plan, cloneEvidence);
 
-      // 5. Write.
+      // 5. Write. The safety snapshot comes after the keys, so that it includes what clients write while people
+      // type.
+      const safetyManifest = skipsSafetySnapshot ? undefined : await saveSafetySnapshot(job);
       return await sendSnapshot(job, { safetySnapshotName: safetyManifest?.name, wasRekeyed });
     } finally {
       await release?.();
@@ -189,11 +205,24 @@ async function withRestoreJob(
 
 const CLONE_ADVICE = 'check which nodes the snapshot is from: a clone has the same name and ID';
 
-/** The operator has already typed the cluster's name, but a clone has the same name. */
+/** Typing the cluster's name does not settle this, because a clone has the same name. */
 async function confirmNotClone(recovery: Recovery, evidence: string): Promise<void> {
   const advice = `${CLONE_ADVICE}. If it is from this cluster, run this in a terminal to confirm`;
   const question = 'Is the snapshot from this cluster and not from a clone?';
   await confirmOrThrow(recovery, new SnapshotError('refused', evidence, { advice }), question);
+}
+
+/**
+ * Before a restore, the server only tests that its KMS can decrypt the snapshot's checksums. The root key in the
+ * snapshot can need an earlier version of the KMS key than they do.
+ */
+function warnOfOtherKmsKey({ name, summary }: Snapshot, current: ArchiveSummary): readonly Note[] {
+  if (summary.kmsFingerprint === current.kmsFingerprint) return [];
+  const message =
+    'the KMS key has changed since the snapshot. ' +
+    'If the earlier key or version no longer decrypts, the nodes cannot unseal after the restore';
+  const fix = `if you have retired one, test the snapshot first: vault-snapshotd drill --snapshot ${toShellWord(name)}`;
+  return [{ message, fix }];
 }
 
 async function unlockJob(job: RestoreJob): Promise<RestoreJob> {
@@ -281,31 +310,14 @@ async function saveSafetySnapshot(job: RestoreJob): Promise<Manifest> {
   }
 }
 
-/**
- * Throws unless the snapshot is from this cluster. The proof needs the cluster's current seal fingerprint.
- * That fingerprint is in the safety snapshot's manifest. Without a safety snapshot, this reads a new snapshot
- * from the cluster to get the fingerprint.
- */
-async function proveSameCluster(
-  job: RestoreJob,
-  safetyManifest: Manifest | undefined,
-): Promise<Pick<CompletedRestore, 'wasRekeyed'>> {
-  const { recovery, snapshot, target } = job;
-  const currentFingerprint = safetyManifest
-    ? (safetyManifest.seal_fingerprint ?? undefined)
-    : await readCurrentFingerprint(job);
-  const keyState = await requireSameCluster(recovery, snapshot, target.cluster, currentFingerprint);
-  return { wasRekeyed: keyState === 'rekeyed' };
-}
-
-async function readCurrentFingerprint({ recovery, target }: RestoreJob): Promise<string | undefined> {
+/** Reads a snapshot of the cluster's current state, to compare the chosen one with it. It is not stored. */
+async function readCurrentState({ recovery, target }: RestoreJob): Promise<ArchiveSummary> {
   const { server, token } = target;
   try {
     const request = { token, stallTimeoutMs: recovery.loaded.values.stall_timeout };
     return await recovery.progress.track('reading the current state', async (onProgress) => {
       const archive = await readSnapshot(server.server.withSingleConnection(), request, server.signal);
-      return (await verifyArchive(archive, { sealType: target.cluster.seal_type, onProgress }))
-        .sealFingerprint;
+      return await verifyArchive(archive, { sealType: target.cluster.seal_type, onProgress });
     });
   } catch (thrown) {
     throw explainSnapshotFailure(thrown, target, '');

@@ -1,15 +1,23 @@
 // The "target" is the running cluster whose data a restore replaces. This file reads its state, and decides
 // whether a snapshot is from it. Data from another cluster must never be restored.
 //
-// A manifest does not prove where a snapshot is from, because it can be forged. There are two real proofs.
-// Either the snapshot has the same "seal fingerprint" as a current snapshot of the cluster, which means that
-// both contain the same encrypted root key. Or the cluster ID that is encrypted inside the snapshot is the ID
-// of the cluster.
+// A manifest does not prove where a snapshot is from, because it can be forged. So the snapshot is compared with
+// a current snapshot of the cluster. Both are from the same cluster if they have the same encrypted root key,
+// which is the "seal fingerprint". A rekey or a new version of the KMS key changes that fingerprint. The proof is
+// then the record with the cluster ID:
+//
+// - With Shamir keys, the snapshot's unseal keys decrypt that record, and the ID must be that of the cluster.
+// - With auto-unseal, the encrypted records must be equal. A server writes that record only once, when it is
+//   initialized. Copying it into a forged archive does not help, because such a restore is never forced: the
+//   server first checks that its KMS has sealed the whole archive. That check alone would not be enough, because
+//   several clusters can share a KMS key.
 
 import { isIP } from 'node:net';
 import type { Secret } from '../../base/secret.ts';
 import { pause, poll, systemClock } from '../../base/time/clock.ts';
 import { hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
+import type { ArchiveSummary } from '../../snapshot/archive/archive.ts';
+import { LOCAL_CLUSTER_KEY } from '../../snapshot/archive/archive-contents.ts';
 import { hasUnknownSeal } from '../../snapshot/archive/unknown-contents.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
@@ -19,7 +27,6 @@ import { findLeader } from '../../vault/leader.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
-import { type OpenedSnapshot, withOpenedSnapshot } from '../sandbox/sandbox.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 
 /** The running cluster, as it was before the restore. */
@@ -152,31 +159,35 @@ export function findCloneEvidence(
 }
 
 /**
- * Throws unless the snapshot is provably from this cluster. `currentFingerprint` is the seal fingerprint of
- * the cluster's current state. Returns `rekeyed` if the cluster has got new unseal keys since the snapshot.
+ * Throws unless the snapshot is from this cluster. `current` is a snapshot of the cluster's current state. If
+ * unseal keys are still to be typed, this only checks what it can without them, so call it again with the keys.
  */
-export async function requireSameCluster(
+export function requireSameCluster(
   recovery: Recovery,
   snapshot: Snapshot,
   cluster: ClusterFacts,
-  currentFingerprint: string | undefined,
-): Promise<'same keys' | 'rekeyed'> {
-  const { seal, sealFingerprint } = snapshot.summary;
-  // Equal seal fingerprints mean the same encrypted root key, and so the same cluster. But clusters from
-  // before Vault 1.3 have no fingerprint, and two missing fingerprints prove nothing.
-  if (sealFingerprint !== undefined && sealFingerprint === currentFingerprint) return 'same keys';
+  current: ArchiveSummary,
+): void {
+  const { sealFingerprint } = snapshot.summary;
+  // Clusters from before Vault 1.3 have no fingerprint, and two missing fingerprints prove nothing.
+  if (sealFingerprint !== undefined && sealFingerprint === current.sealFingerprint) return;
+  if (isCheckedOnlyByServer(snapshot, cluster)) return;
 
-  if (isCheckedOnlyByServer(snapshot, cluster)) return 'same keys';
-
-  const isAutoUnsealed = (seal?.type ?? cluster.seal_type) !== 'shamir';
-  const clusterId = isAutoUnsealed
-    ? await readClusterIdWithKms(recovery, snapshot)
-    : readClusterIdWithKeys(recovery, snapshot, cluster);
+  if (cluster.seal_type !== 'shamir' || recovery.askForKeys) {
+    requireSameClusterRecord(snapshot, cluster, current);
+    return;
+  }
+  const clusterId = readClusterIdWithKeys(recovery, snapshot, cluster);
   if (clusterId !== cluster.cluster_id) throw describeOtherCluster(snapshot, clusterId, cluster);
+}
 
-  // With auto-unseal, a different seal fingerprint does not mean a rekey. A new version of the KMS key also
-  // changes the fingerprint, and the KMS can still decrypt the old root key.
-  return isAutoUnsealed || sealFingerprint === currentFingerprint ? 'same keys' : 'rekeyed';
+/**
+ * Whether the cluster has got new unseal keys since this snapshot of it, so that the restore must be forced. That
+ * is never so with auto-unseal, where the KMS decrypts both the old and the new root key.
+ */
+export function wasRekeyedSince(snapshot: Snapshot, cluster: ClusterFacts, current: ArchiveSummary): boolean {
+  if (cluster.seal_type !== 'shamir' || isCheckedOnlyByServer(snapshot, cluster)) return false;
+  return snapshot.summary.sealFingerprint !== current.sealFingerprint;
 }
 
 /**
@@ -186,6 +197,26 @@ export async function requireSameCluster(
 export function isCheckedOnlyByServer({ summary }: Snapshot, cluster: ClusterFacts): boolean {
   return hasUnknownSeal(summary) && cluster.seal_type === 'shamir';
 }
+
+function requireSameClusterRecord(
+  { name, summary }: Snapshot,
+  cluster: ClusterFacts,
+  current: ArchiveSummary,
+): void {
+  const record = summary.sealedRecords.get(LOCAL_CLUSTER_KEY);
+  if (record && current.sealedRecords.get(LOCAL_CLUSTER_KEY)?.equals(record)) return;
+  const nodes = summary.meta.servers.map(({ id }) => id).join(', ');
+  const target = formatCluster(cluster.cluster_name, cluster.cluster_id);
+  const origin = record ? 'is from another cluster' : 'has no cluster ID';
+  throw new SnapshotError('refused', `${origin} (nodes: ${nodes}), but this is ${target}`, {
+    subject: name,
+    advice: OTHER_CLUSTER_ADVICE,
+  });
+}
+
+const OTHER_CLUSTER_ADVICE =
+  'run "vault-snapshotd list" and choose a snapshot of this cluster. ' +
+  'To clone the other cluster, bootstrap an empty server';
 
 /** Decrypts the cluster ID in the snapshot. Throws if there are no unseal keys, or if they are wrong. */
 function readClusterIdWithKeys(
@@ -209,12 +240,6 @@ function readClusterIdWithKeys(
   throw new SnapshotError('refused', message, { advice });
 }
 
-async function readClusterIdWithKms(recovery: Recovery, snapshot: Snapshot): Promise<string> {
-  recovery.print('opening the snapshot in an isolated server to check that it is from this cluster');
-  const readId = async ({ server }: OpenedSnapshot) => (await server.describe()).cluster_id;
-  return await withOpenedSnapshot(recovery, snapshot, readId);
-}
-
 /**
  * Returns the error for a snapshot that is not from `cluster`. `snapshotClusterId` is undefined if the
  * snapshot contains no ID.
@@ -230,9 +255,7 @@ export function describeOtherCluster(
   const target = formatCluster(cluster.cluster_name, cluster.cluster_id);
   return new SnapshotError('refused', `is from cluster ${source}, but this is ${target}`, {
     subject: name,
-    advice:
-      'run "vault-snapshotd list" and choose a snapshot of this cluster. ' +
-      'To clone the other cluster, bootstrap an empty server',
+    advice: OTHER_CLUSTER_ADVICE,
   });
 }
 

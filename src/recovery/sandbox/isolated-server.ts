@@ -111,8 +111,9 @@ export async function startIsolatedServer(
     });
   await writeFile(`${directory}/server.hcl`, formatServerConfig(directory, stanzas), { mode: 0o600 });
 
-  // The server can read every absolute path in the stanzas, such as a CA certificate or the plugin directory.
-  const readablePaths = [...stanzas.matchAll(/"(\/[^"]+)"/g)].map(([, path = '']) => path);
+  // The server can read every absolute path in the stanzas, such as a CA certificate, the plugin directory, or
+  // the key of a static seal, whose path follows `file://`.
+  const readablePaths = [...stanzas.matchAll(/"(?:file:\/\/)?(\/[^"]+)"/g)].map(([, path = '']) => path);
   const env = {
     ...variables,
     // The server unpacks the snapshot in TMPDIR. So TMPDIR is set to `data`, the server's only directory on a

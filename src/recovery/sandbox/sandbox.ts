@@ -27,6 +27,7 @@ import { authenticate, readCredentials } from '../../vault/auth/login.ts';
 import { connect } from '../../vault/http/server.ts';
 import { bootstrapServer, checkServer } from '../bootstrap/bootstrap-server.ts';
 import type { Recovery } from '../recovery.ts';
+import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 import { findBinary, readStanzas, startIsolatedServer } from './isolated-server.ts';
@@ -90,6 +91,7 @@ export async function withOpenedSnapshot<Result>(
   extraConfig = '',
 ): Promise<Result> {
   const { keys } = recovery.unseal;
+  if (keys.length > 0) requireRecoveryKeys(recovery, snapshot);
   const needs = { ...findServerNeeds(snapshot), extra: extraConfig };
   try {
     return await withEmptyServer(recovery, needs, async ({ server, directory, binary }) => {
@@ -192,9 +194,10 @@ async function withOwnServer<Result>(
       signal,
       (error) => print(error.message),
     );
+    const variables = { ...stanzas.variables, ...credentialVariables(identities) };
     stopServer = await startIsolatedServer(
       binary,
-      { ...stanzas, text: `${extraConfig}\n${stanzas.text}`, variables: credentialVariables(identities) },
+      { ...stanzas, text: `${extraConfig}\n${stanzas.text}`, variables },
       { directory, ownCommand: host.command },
       (reason) => serverFailure.abort(reason),
     );
@@ -228,9 +231,9 @@ async function prepareStanzas({ loaded, host, signal }: Recovery, needsKms: bool
   const { seal_file, allow = [] } = loaded.values.drill;
   const trustedUsers = trustedUsersOf(host);
   const { seals, rest } = await readStanzas(seal_file, needsKms, trustedUsers);
-  const { text, targets, identities } = needsKms
+  const { text, targets, identities, variables } = needsKms
     ? await prepareSeals(seals, { env: loaded.revealEnvironment(), trustedUsers, signal })
-    : { text: '', targets: [], identities: [] };
+    : { text: '', targets: [], identities: [], variables: {} };
   if (needsKms && seal_file === undefined && text === '')
     throw new SnapshotError('refused', 'the snapshot needs its KMS, but "drill.seal_file" is not set', {
       advice:
@@ -238,7 +241,7 @@ async function prepareStanzas({ loaded, host, signal }: Recovery, needsKms: bool
         'If the KMS key is lost, add --keys FILE with the emergency kit',
     });
   const addresses = new Set([...targets, ...allow.map(splitHostPort)].map(formatHostPort));
-  return { text: `${rest}\n${text}`, targets: [...addresses].map(splitHostPort), identities };
+  return { text: `${rest}\n${text}`, targets: [...addresses].map(splitHostPort), identities, variables };
 }
 
 /**

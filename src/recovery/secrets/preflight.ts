@@ -6,6 +6,7 @@ import { requireKnownContents } from '../../snapshot/archive/unknown-contents.ts
 import * as kv from '../../vault/kv.ts';
 import { writeAuditLog } from '../host-log.ts';
 import type { Recovery } from '../recovery.ts';
+import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { externalServerUrl, withEmptyServer } from '../sandbox/sandbox.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 import type { Timeline } from '../select/timeline.ts';
@@ -102,7 +103,10 @@ async function isRecordedAsKv(
 
 /** Gets the keys for decrypting snapshots without a server. First tries out what that needs besides keys. */
 export async function getKeysToDecrypt(recovery: Recovery, ...snapshots: [Snapshot, ...Snapshot[]]) {
-  for (const { name, summary } of snapshots) requireKnownContents(name, summary.unknownContents);
+  for (const snapshot of snapshots) {
+    requireKnownContents(snapshot.name, snapshot.summary.unknownContents);
+    requireRecoveryKeys(recovery, snapshot);
+  }
   if (recovery.askForKeys)
     for (const snapshot of snapshots) {
       await checkKms(recovery, snapshot);

@@ -25,6 +25,8 @@ export interface PreparedSeal {
   readonly url: string | undefined;
   /** Supplies the server's credentials for the KMS. There is none if the `seal` stanza contains them. */
   readonly identity?: CloudIdentity;
+  /** The environment variables that the settings refer to. They can contain secrets. */
+  readonly serverVariables?: Readonly<Record<string, string>>;
 }
 
 /** A source of short-lived credentials, and the way in which the server's SDK asks for them. */

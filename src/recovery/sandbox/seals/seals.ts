@@ -5,6 +5,7 @@
 // - seal-stanzas.ts reads and rewrites the HCL, and contract.ts says what each type of seal provides.
 // - aws-seal.ts, google-seal.ts and azure-seal.ts each find the address of a KMS, and log in to its cloud.
 // - credential-service.ts hands the resulting short-lived credentials to the server.
+// - static-seal.ts passes on the keys of OpenBao's static seal, which has no KMS.
 
 import { isDeepStrictEqual } from 'node:util';
 import { SnapshotError } from '../../../errors.ts';
@@ -14,12 +15,14 @@ import { AZURE_SEAL } from './azure-seal.ts';
 import type { CloudIdentity, SealContext, SealDefinition } from './contract.ts';
 import { GOOGLE_SEAL } from './google-seal.ts';
 import { formatSeal, type SealSettings, type SealStanza } from './seal-stanzas.ts';
+import { STATIC_SEAL } from './static-seal.ts';
 
 /** The part of the server's configuration that concerns its KMS. */
 export interface PreparedSeals {
   readonly text: string;
   readonly targets: readonly HostPort[];
   readonly identities: readonly CloudIdentity[];
+  readonly variables: Readonly<Record<string, string>>;
 }
 
 /**
@@ -35,6 +38,7 @@ const SEALS: Readonly<Record<string, SealDefinition>> = {
   awskms: AWS_SEAL,
   azurekeyvault: AZURE_SEAL,
   gcpckms: GOOGLE_SEAL,
+  static: STATIC_SEAL,
 };
 
 /** Without a stanza, the variable VAULT_SEAL_TYPE can name the type of the seal, as it can for Vault. */
@@ -49,14 +53,17 @@ export async function prepareSeals(
   const texts: string[] = [];
   const targets: HostPort[] = [];
   const identities: CloudIdentity[] = [];
+  const serverVariables: Record<string, string> = {};
   for (const seal of seals) {
     const { variables, prepare } = SEALS[seal.type] ?? PLAIN_SEAL;
-    const { settings, url, identity } = await prepare(addVariables(seal.settings, variables, env), context);
+    const prepared = await prepare(addVariables(seal.settings, variables, env), context);
+    const { settings, url, identity } = prepared;
+    Object.assign(serverVariables, prepared.serverVariables);
     texts.push(formatSeal(seal, settings));
     if (url !== undefined) targets.push(...parseKmsUrl(url, seal.type));
     if (identity && isNewIdentity(identity, identities)) identities.push(identity);
   }
-  return { text: texts.join('\n'), targets, identities };
+  return { text: texts.join('\n'), targets, identities, variables: serverVariables };
 }
 
 /** Matches Vault's spellings of true, with or without quotes. */

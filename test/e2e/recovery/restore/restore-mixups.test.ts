@@ -243,8 +243,14 @@ it('changes nothing if an operator confirms that a file from another cluster is 
 it.each([
   { keys: 'are in a file', flags: [], error: 'was not sealed with the keys of' },
   { keys: 'would be typed', flags: ['--keys', '-'], error: 'is from another cluster' },
-])('refuses a file from another cluster before the confirmation if the keys $keys', async ({ flags, error }) => {
-  const [{ fixture }, payments] = (await Promise.all(nodes.map(prepareCluster))) as [TestCluster, TestCluster];
+])('refuses a file from another cluster before the confirmation if the keys $keys', async ({
+  flags,
+  error,
+}) => {
+  const [{ fixture }, payments] = (await Promise.all(nodes.map(prepareCluster))) as [
+    TestCluster,
+    TestCluster,
+  ];
   const args = ['restore', '--json', '--config', fixture.config, '--snapshot', await download(payments)];
   const output = await fixture.call([...args, ...flags], {}, async () => 'y');
   expect(output.problems[0]?.message, output.stderr).toContain(error);

@@ -30,9 +30,11 @@ it('names a static key that this host lacks', async () => {
   await fixture.take();
   const drill = () => fixture.call(['drill', '--json', '--config', fixture.config]);
   await rm(keyFile);
-  expect.soft((await drill()).problems).toMatchObject([
-    { code: 'config_invalid', message: expect.stringContaining(`current_key: ${keyFile}: `) },
-  ]);
+  expect
+    .soft((await drill()).problems)
+    .toMatchObject([
+      { code: 'config_invalid', message: expect.stringContaining(`current_key: ${keyFile}: `) },
+    ]);
   await writeFile(sealFile, 'seal "static" { current_key = "env://SEAL_KEY" }');
   expect((await drill()).problems).toMatchObject([
     { code: 'config_invalid', message: expect.stringContaining('SEAL_KEY is not set') },
@@ -44,7 +46,11 @@ it('opens a shell with the configured credentials, and asks for no keys', async 
   await fixture.take();
   const file = join(fixture.directory, 'value');
   const command = ['sh', '-c', `bao read -field=value app/secret > ${file}`];
-  const output = await fixture.call(['shell', '--config', fixture.config, '--', ...command], {}, async () => '');
+  const output = await fixture.call(
+    ['shell', '--config', fixture.config, '--', ...command],
+    {},
+    async () => '',
+  );
   expect(output.code, output.stderr).toBe(0);
   expect(output.stderr).toContain('had no recovery keys');
   expect(output.stderr).not.toContain('Unseal or recovery key');

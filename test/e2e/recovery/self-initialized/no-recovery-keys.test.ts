@@ -24,7 +24,12 @@ const pressEnter = async () => '';
 itConcurrent('check warns until the cluster has recovery keys, but does not fail', async () => {
   const { node, fixture } = await startSelfInitialized();
   const check = async () => {
-    const output = await fixture.call(['check', '--json', '--config', join(fixture.directory, 'snapshot.json')]);
+    const output = await fixture.call([
+      'check',
+      '--json',
+      '--config',
+      join(fixture.directory, 'snapshot.json'),
+    ]);
     expect(output.code, JSON.stringify(output)).toBe(0);
     return output.problems.filter(({ message }) => message.includes('recovery keys'));
   };
@@ -45,7 +50,7 @@ itConcurrent('the commands that need recovery keys refuse before they ask anythi
     ['drill', '--keys', '-'],
   ]) {
     const output = await fixture.call([...command, '--json', '--config', fixture.config], {}, pressEnter);
-    expect.soft(output, command[0]).toMatchObject({
+    expect(output, command[0]).toMatchObject({
       code: 5,
       stderr: expect.not.stringMatching(`${KEY_PROMPT}|Type the name`),
       problems: [
@@ -90,7 +95,7 @@ itConcurrent('bootstrap names the "initialize" stanza, and needs no keys once it
   };
 
   const refusal = (await bootstrapNewNode(`${seal}\n${INITIALIZE_STANZA}`)).output;
-  expect.soft(refusal.problems).toMatchObject([{ fix: expect.stringContaining('"initialize" stanza') }]);
+  expect(refusal.problems).toMatchObject([{ fix: expect.stringContaining('"initialize" stanza') }]);
 
   const { newNode, output } = await bootstrapNewNode(seal);
   expect(output.code, output.stderr).toBe(0);

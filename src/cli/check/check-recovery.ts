@@ -5,7 +5,8 @@
 import type { Note } from '../../base/note.ts';
 import type { ListedDestination } from '../../cluster/space/measure-space.ts';
 import { CREATE_RECOVERY_KEYS_COMMAND } from '../../recovery/recovery-keys.ts';
-import type { ClusterFacts, Manifest } from '../../snapshot/manifest.ts';
+import type { ClusterFacts } from '../../snapshot/manifest.ts';
+import type { ManifestSummary } from '../../snapshot/stored-snapshot.ts';
 
 export function warnOfRecoveryObstacles(
   cluster: ClusterFacts,
@@ -30,6 +31,7 @@ export function warnOfRecoveryObstacles(
 }
 
 /** Only with such keys does a complete snapshot in a known format lack the record behind the seal fingerprint. */
-function hasLegacyKeys({ seal_type, seal_fingerprint, suspicious, unknown_contents }: Manifest): boolean {
+function hasLegacyKeys(manifest: ManifestSummary): boolean {
+  const { seal_type, seal_fingerprint, suspicious, unknown_contents } = manifest;
   return seal_type === 'shamir' && seal_fingerprint === null && suspicious.length === 0 && !unknown_contents;
 }

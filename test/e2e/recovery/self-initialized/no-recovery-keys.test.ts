@@ -9,6 +9,7 @@ import {
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { itConcurrent } from '../../../support/helpers/test-end.ts';
+import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 import {
   CREATE_KEYS_COMMAND,
   createRecoveryKeys,
@@ -21,21 +22,21 @@ import {
 const KEY_PROMPT = 'Unseal or recovery key';
 const pressEnter = async () => '';
 
-itConcurrent('check warns until the cluster has recovery keys, but does not fail', async () => {
-  const { node, fixture } = await startSelfInitialized();
-  const check = async () => {
-    const output = await fixture.call([
-      'check',
-      '--json',
-      '--config',
-      join(fixture.directory, 'snapshot.json'),
-    ]);
+itConcurrent('check warns on every node until the cluster has recovery keys, but does not fail', async () => {
+  const { node, seal } = await startSelfInitialized();
+  const standby = await startOpenBao(seal);
+  await standby.request('PUT', 'sys/storage/raft/join', { leader_api_addr: node.address, non_voter: true });
+  await untilServing(standby);
+  const check = async (server: VaultNode) => {
+    const { call, directory } = await createRecoveryFixture(server);
+    const output = await call(['check', '--json', '--config', join(directory, 'snapshot.json')]);
     expect(output.code, JSON.stringify(output)).toBe(0);
     return output.problems.filter(({ message }) => message.includes('recovery keys'));
   };
-  expect(await check()).toMatchObject([{ fix: expect.stringContaining(`"${CREATE_KEYS_COMMAND}"`) }]);
+  const warning = { fix: expect.stringContaining(`"${CREATE_KEYS_COMMAND}"`) };
+  for (const server of [node, standby]) expect(await check(server)).toMatchObject([warning]);
   await createRecoveryKeys(node);
-  expect(await check()).toEqual([]);
+  for (const server of [node, standby]) expect(await check(server)).toEqual([]);
 });
 
 itConcurrent('the commands that need recovery keys refuse before they ask anything', async () => {

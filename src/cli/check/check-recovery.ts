@@ -26,7 +26,8 @@ export async function warnIfNoRecoveryKeys(
   }, stop);
   if (status instanceof SnapshotError || status.n > 0) return [];
 
-  const message = 'the cluster has no recovery keys, so "recover" and "emergency-kit" cannot open its snapshots';
+  const message =
+    'the cluster has no recovery keys, so "recover" and "emergency-kit" cannot open its snapshots';
   const fix =
     `run "${CREATE_RECOVERY_KEYS_COMMAND}" as an administrator, and keep the keys ` +
     '(docs/openbao.md#self-initialization)';
@@ -39,7 +40,9 @@ export function warnOfLegacyKeys(listed: readonly ListedDestination[]): readonly
   if (!latest || !hasLegacyKeys(latest)) return [];
   const message =
     'the latest snapshot has unseal keys from before Vault 1.3, so "drill" and "shell" cannot open it';
-  return [{ message, fix: 'replace the keys with "vault operator rekey", then run "vault-snapshotd snapshot"' }];
+  return [
+    { message, fix: 'replace the keys with "vault operator rekey", then run "vault-snapshotd snapshot"' },
+  ];
 }
 
 /** Only with such keys does a complete snapshot in a known format lack the record behind the seal fingerprint. */

@@ -48,13 +48,17 @@ it.each([
 });
 
 it('shows each slow step of a restore', async () => {
-  const steps = [/reading the current state/, /saving the current state/, /sending \S+ to the server/, /waiting for the server to apply/];
+  const steps = [
+    /reading the current state/,
+    /saving the current state/,
+    /sending \S+ to the server/,
+    /waiting for the server to apply/,
+  ];
   let isUploaded = false;
   let transfers = 0;
   const proxy = await proxyForTest(node.address, async (exchange) => {
     if (isUploaded) await untilShown(host, steps[3]!);
-    else if (exchange.path.endsWith('raft/snapshot'))
-      await untilShown(host, steps[transfers++]!);
+    else if (exchange.path.endsWith('raft/snapshot')) await untilShown(host, steps[transfers++]!);
     isUploaded ||= isRestore(exchange);
     await passThrough(exchange);
   });

@@ -24,7 +24,7 @@ const pressEnter = async () => '';
 
 itConcurrent('check warns on every node until the cluster has recovery keys, but does not fail', async () => {
   const { node, seal } = await startSelfInitialized();
-  const standby = await startOpenBao(seal);
+  const standby = await startOpenBao(seal, 'standby');
   await standby.request('PUT', 'sys/storage/raft/join', { leader_api_addr: node.address, non_voter: true });
   await untilServing(standby);
   const check = async (server: VaultNode) => {

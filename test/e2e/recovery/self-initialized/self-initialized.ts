@@ -38,8 +38,8 @@ export const INITIALIZE_STANZA = `initialize "cluster" {
 
 export const CREATE_KEYS_COMMAND = 'bao operator rotate-keys -init -target=recovery';
 
-export async function startOpenBao(extraConfig: string): Promise<VaultNode> {
-  const node = await emptyVaultForTest({ binary: await serverBinary(OPENBAO), extraConfig });
+export async function startOpenBao(extraConfig: string, nodeId = 'node'): Promise<VaultNode> {
+  const node = await emptyVaultForTest({ binary: await serverBinary(OPENBAO), extraConfig, nodeId });
   node.rootToken = ADMIN_TOKEN;
   return node;
 }

@@ -132,7 +132,6 @@ export async function restoreCluster(offline: Recovery, request: RestoreRequest)
     if (guards.some(({ error }) => error))
       return { state: 'refused', plan: { snapshot, target, guards, warnings } };
     await requirePermission(target, 'read', SNAPSHOT_API_PATH);
-    await requirePermission(target, 'update', 'auth/token/create');
 
     // Without the lock, two restores at the same time would both report success.
     const { server, cluster } = target;

@@ -20,7 +20,7 @@ export interface AutoUnsealed {
 }
 
 /** Starts and initializes both servers. `extraConfig` is added to the configuration of `source`. */
-export async function startAutoUnsealed(extraConfig = ''): Promise<AutoUnsealed> {
+export async function startAutoUnsealed(extraConfig = '', { isBare = false } = {}): Promise<AutoUnsealed> {
   const directory = await mkdtemp(join(tmpdir(), 'certificates-'));
   const authority = await Authority.create(directory);
   const names = ['DNS:localhost', 'IP:127.0.0.1'];
@@ -39,14 +39,14 @@ export async function startAutoUnsealed(extraConfig = ''): Promise<AutoUnsealed>
 }`;
   const sealFile = join(directory, 'seal.hcl');
   await writeFile(sealFile, seal, { mode: 0o600 });
-  const source = await startEmptyVault({ nodeId: 'first', extraConfig: `${seal}\n${extraConfig}` });
+  const source = await startEmptyVault({ nodeId: 'first', isBare, extraConfig: `${seal}\n${extraConfig}` });
   const { json } = await source.request('PUT', 'sys/init', { recovery_shares: 3, recovery_threshold: 2 });
   source.rootToken = json.root_token as string;
   await source.until(
     'the source to serve',
     async () => (await source.request('GET', 'sys/health')).status === 200,
   );
-  await setUpForProduction(source);
+  if (!isBare) await setUpForProduction(source);
   return {
     kms,
     source,

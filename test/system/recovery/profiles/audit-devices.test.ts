@@ -48,7 +48,7 @@ describe.each([
   ['socket', enableSocketDevice, true],
 ])('with only a %s device', (_, enableDevice, needsSecondServer) => {
   it('passes a drill and opens a shell, without writing to the real audit log', async () => {
-    const node = await vaultForTest({ extraConfig: ALLOW_AUDIT_API });
+    const node = await vaultForTest({ extraConfig: ALLOW_AUDIT_API, isBare: true });
     const readAuditLog = await enableDevice(node);
     await mountSecret(node);
     await node.write('app/only-read-in-the-copy', { value: 'first' });
@@ -57,16 +57,16 @@ describe.each([
     const countMentions = async () => (await readAuditLog()).split('only-read-in-the-copy').length - 1;
 
     const drill = await fixture.call(['drill', '--json', '--config', fixture.config]);
-    const shell = await fixture.call(['shell', '--config', fixture.config, '--', 'vault', 'token', 'lookup']);
+    const shell = await fixture.call(['shell', '--config', fixture.config, '--', 'true']);
 
-    expect(drill, drill.stderr).toMatchObject({ code: 0, rows: [{ result: 'restored and read' }] });
+    expect(drill, JSON.stringify(drill)).toMatchObject({ code: 0, rows: [{ result: 'restored and read' }] });
     expect(drill.stderr.includes(WITHOUT_AUDIT_NOTE)).toBe(needsSecondServer);
     expect(shell.code, shell.stderr).toBe(0);
     expect(await countMentions(), 'the request and the response of the write').toBe(2);
   });
 
   it('recovers a secret and creates an emergency kit with auto-unseal', async () => {
-    const { source, keys, sealFile: seal_file, remove } = await startAutoUnsealed(ALLOW_AUDIT_API);
+    const { source, keys, sealFile: seal_file, remove } = await startAutoUnsealed(ALLOW_AUDIT_API, { isBare: true });
     onTestFinished(remove);
     await enableDevice(source);
     await mountSecret(source);

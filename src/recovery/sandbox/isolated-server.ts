@@ -90,7 +90,7 @@ const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = 
 ];
 
 /** Without an audit device that works, a server either never becomes active, or fails every request. */
-const AUDIT_FAILURE = /failed to setup audit table|failed to audit request/;
+const AUDIT_FAILURE = /core: post-unseal setup failed.*audit table|failed to audit request/;
 
 /**
  * Linux allows 107 bytes in the path of a socket. This limit is two bytes lower, because the API's socket is
@@ -152,10 +152,11 @@ export async function startIsolatedServer(
   for (const stream of [child.stdout, child.stderr])
     stream?.setEncoding('utf8').on('data', (output: string) => {
       logTail = `${logTail}${output}`.slice(-4 * MAX_QUOTED_LOG_LENGTH);
-      // After these messages, the server keeps running, but is useless. So report the failure right away.
+      // After these messages, the server keeps running, but is useless. So report the failure right away. OpenBao's
+      // "read-only post-unseal setup" is different: the server still becomes active if that fails.
       if (AUDIT_FAILURE.test(output))
         onFailure(new SnapshotError('audit_failed', 'isolated server: none of its audit devices works'));
-      else if (output.includes('post-unseal setup failed')) reportFailure();
+      else if (output.includes('core: post-unseal setup failed')) reportFailure();
     });
   const closed = new Promise<void>((resolve) => {
     child.once('error', reportFailure).once('close', () => {

@@ -2,26 +2,32 @@ import { toShellWord } from '../../base/text/shell-word.ts';
 import type { CommandContext } from '../context.ts';
 
 interface Choice {
-  readonly snapshotName: string;
-  /** The one path of `recover` that the snapshot is right for. Its other paths might have newer data. */
+  /** The name of a snapshot, or a time for `--before`. */
+  readonly state: string | Date;
+  /** The one path of `recover` that the state is right for. Its other paths might have newer data. */
   readonly path: string | undefined;
   /** The cluster's name, or an empty string if the configuration has only one cluster. */
   readonly cluster: string;
 }
 
-/** Returns the current command line, changed so that it uses this snapshot. It can be pasted into a shell. */
+/** Returns the current command line, changed so that it uses this state. It can be pasted into a shell. */
 export function formatCommandFor(
-  { snapshotName, path, cluster }: Choice,
+  { state, path, cluster }: Choice,
   { host: { argv }, args, flags }: CommandContext,
 ): string {
   const flagsEnd = argv.includes('--') ? argv.indexOf('--') : argv.length;
+  // An item of a folder needs its own target.
+  const nameInFolder = args[0]?.endsWith('/') ? path?.slice(args[0].replace(/^\/+/, '').length) : undefined;
+  const target = flags.to && nameInFolder ? `${flags.to.replace(/\/+$/, '')}/${nameInFolder}` : undefined;
+  const replaced = ['--before', '--snapshot', ...(target ? ['--to'] : [])];
   const kept = argv.slice(0, flagsEnd).filter((word, index) => {
-    const isSelector =
-      /^--(before|snapshot)(=|$)/.test(word) || /^--(before|snapshot)$/.test(argv[index - 1] ?? '');
-    return !isSelector && word !== '--sidecar';
+    const isReplaced = replaced.includes(word.split('=')[0]!) || replaced.includes(argv[index - 1] ?? '');
+    return !isReplaced && word !== '--sidecar';
   });
+  if (target) kept.push('--to', target);
   if (cluster && !flags.cluster) kept.push('--cluster', cluster);
-  const words = ['vault-snapshotd', ...kept, '--snapshot', snapshotName, ...argv.slice(flagsEnd)];
+  const selector = state instanceof Date ? ['--before', state.toISOString()] : ['--snapshot', state];
+  const words = ['vault-snapshotd', ...kept, ...selector, ...argv.slice(flagsEnd)];
   if (path === undefined) return words.map(toShellWord).join(' ');
   const isPath = (word: string, index: number) =>
     args.includes(word) && !/^--(namespace|to)$/.test(words[index - 1] ?? '');

@@ -5,6 +5,7 @@
 // - read-keys.ts reads unseal keys and emergency kits from files and from the configuration.
 // - key-prompt.ts asks key holders to type their keys.
 // - prompts.ts asks the operator for confirmations and for a Vault token.
+// - choose-change.ts lets the operator choose which change `recover` undoes.
 // - format-command.ts builds the command that a refusal suggests.
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 
@@ -52,8 +53,7 @@ export async function withRecovery<Result>(
       host,
       signal: context.stop,
       print: (line) => host.err(`${toOneLine(line)}\n`),
-      formatCommand: (snapshotName, path) =>
-        formatCommandFor({ snapshotName, path, cluster: loaded.key }, context),
+      formatCommand: (state, path) => formatCommandFor({ state, path, cluster: loaded.key }, context),
       progress: context.progress,
       unseal,
       askForKeys: keySetsToType > 0 ? ask : undefined,

@@ -1,31 +1,35 @@
 import { ignoreCodes, SnapshotError } from '../../errors.ts';
 import type { StoredSecret } from '../../snapshot/barrier/secret-reader.ts';
 import * as kv from '../../vault/kv.ts';
-import { type Difference, describeDeleted, type RecoveryRequest } from './difference.ts';
+import type { RecoveryRequest } from './difference.ts';
 import { existsForOperator, type LiveCluster } from './live-cluster.ts';
 
 /**
  * Checks a path that the operator wants to recover against the running cluster, before any snapshot is read.
  * Throws unless Vault lets the operator read the path, because reading a snapshot bypasses Vault's policies.
- * If Vault can undelete the secret, no snapshot is needed, and this returns a `Difference` with the undelete
- * command.
  */
 export async function checkRequest(
-  { path, targetPath, isSnapshotChosen }: RecoveryRequest,
+  { path, targetPath, isStateChosen }: RecoveryRequest,
   live: LiveCluster,
-): Promise<Difference | undefined> {
+): Promise<void> {
   const store = await kv.requireEngine(live, path);
   const targetStore = targetPath === path ? store : await kv.requireEngine(live, targetPath);
   requireSameKind(ITEM_KINDS[store.kind], targetPath, targetStore);
-  if (!isSnapshotChosen) {
+  if (!isStateChosen) {
     await refuseApiPath(path, store);
     await refuseApiPath(targetPath, targetStore);
   }
 
   const exists = await existsForOperator(store, path);
-  if (exists || isSnapshotChosen || targetPath !== path || path.endsWith('/')) return undefined;
-  const { isDeleted, version } = await kv.readLive(store, path);
-  return isDeleted ? describeDeleted(store, path, version, live.program) : undefined;
+  const isKv = store.kind === 'versioned' || store.kind === 'plain';
+  if (exists || isStateChosen || !isKv || path.endsWith('/')) return;
+  const isFolder = await ignoreCodes(kv.isFolder(store, `${path}/`), 'vault_denied');
+  if (isFolder && (await kv.readVersions(store, path)).length === 0) throw forgottenSlashError(path);
+}
+
+export function forgottenSlashError(path: string): SnapshotError {
+  const advice = `write ${path}/. If there was also a secret with this name, add --before TIME`;
+  return new SnapshotError('usage', 'is a folder', { subject: path, advice });
 }
 
 const ITEM_KINDS = {

@@ -6,7 +6,6 @@ import { inParallel } from '../../base/async/parallel.ts';
 import type { Fields } from '../../base/fields.ts';
 import { JsonObject, tryParse } from '../../base/schema.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
-import { formatTime } from '../../base/units.ts';
 import { ignoreCodes, SnapshotError, toExpectedError, tryOrUndefined } from '../../errors.ts';
 import { unknownFormatError } from '../../snapshot/barrier/barrier.ts';
 import type { StoredSecret } from '../../snapshot/barrier/secret-reader.ts';
@@ -15,14 +14,16 @@ import { isSafeName, unsafeNameError } from '../../vault/http/request-path.ts';
 import { parseExactly } from '../../vault/http/server.ts';
 import * as kv from '../../vault/kv.ts';
 import { requireSameKind } from './check-request.ts';
-import { type Caveat, type Difference, describeDeleted, type RecoveryRequest } from './difference.ts';
+import type { Caveat, Difference, ItemPaths } from './difference.ts';
 import { existsForOperator, type LiveCluster, withNamespace } from './live-cluster.ts';
 import type { SnapshotSecrets } from './read-secrets.ts';
+import { isSameVersion } from './search/versions.ts';
 import { compareTransitKey, parseKeyBackup } from './transit-key.ts';
 import { findNamespaceMismatch } from './write/namespaces.ts';
+import { planUndelete } from './write/undelete.ts';
 import {
-  adviseOnExpired,
   allowsExpiry,
+  describeExpired,
   hasExpired,
   readBack,
   type WantedItem,
@@ -30,7 +31,7 @@ import {
 } from './write/write-item.ts';
 
 export async function compareWithLive(
-  request: RecoveryRequest,
+  request: ItemPaths,
   { secrets, takenAt }: SnapshotSecrets,
   live: LiveCluster,
 ): Promise<readonly Difference[]> {
@@ -40,12 +41,10 @@ export async function compareWithLive(
   const fullPath = withNamespace(live, path);
   let lifetime: Promise<kv.EngineLifetime> | undefined;
   const readLifetime = () => (lifetime ??= kv.readEngineLifetime(store));
-  const comparison = { live, store, sourceStore, takenAt, isNamed: !path.endsWith('/'), readLifetime };
+  const comparison = { live, store, takenAt, isNamed: !path.endsWith('/'), readLifetime };
   if (comparison.isNamed) return [await compareItem(request, secrets.get(fullPath), comparison)];
 
-  const entries = [...secrets].filter(
-    ([name, secret]) => name.startsWith(fullPath) && existedAt(secret, takenAt),
-  );
+  const entries = [...secrets].filter(([name]) => name.startsWith(fullPath));
   // Sort by name, because a snapshot stores the secrets in the order of their encrypted names.
   entries.sort(([a], [b]) => (a < b ? -1 : 1));
 
@@ -68,17 +67,10 @@ export async function compareWithLive(
   return differences.filter(({ state }) => state !== 'gone');
 }
 
-/** Whether Vault served the secret at the time of its snapshot. */
-export function existedAt({ versions }: StoredSecret, time: Date): boolean {
-  const { isDestroyed = false, deletedAt } = versions.at(-1) ?? {};
-  return !isDestroyed && !(deletedAt && deletedAt <= time);
-}
-
 /** What the comparisons of all items in a request share. */
 interface Comparison {
   readonly live: LiveCluster;
   readonly store: kv.SecretsEngine;
-  readonly sourceStore: kv.SecretsEngine;
   readonly takenAt: Date;
   /** Whether the operator has named the item, and not only its folder. */
   readonly isNamed: boolean;
@@ -88,12 +80,11 @@ interface Comparison {
 
 /** Compares one secret, policy or transit key. `secret` is undefined if the snapshot lacks it. */
 async function compareItem(
-  { path: sourcePath, targetPath: path, isSnapshotChosen }: RecoveryRequest,
+  { path: sourcePath, targetPath: path }: ItemPaths,
   secret: StoredSecret | undefined,
   comparison: Comparison,
 ): Promise<Difference> {
-  const { live, store, sourceStore, takenAt, isNamed } = comparison;
-  const { program } = live;
+  const { live, store, takenAt, isNamed } = comparison;
   const otherNamespace = findNamespaceMismatch(live, sourcePath, secret?.namespace);
   if (otherNamespace) return { path, state: otherNamespace };
   if (secret) requireSameKind(secret.kind, path, store);
@@ -103,29 +94,31 @@ async function compareItem(
   // In a large folder, almost all secrets are unchanged. So check for that case first, which usually needs only
   // one request.
   const served = wanted && (await kv.readWithVersion(store, path));
-  const item = { path, version: secret?.version, liveVersion: served?.version };
+  const item = { path, version: secret?.version };
   if (served && kv.isSameValue(served.value, wanted.value) && !(await hasOtherSettings(wanted, comparison)))
     return { ...item, state: 'same' };
 
   const current = await kv.readLive(store, path);
-  if (current.isDeleted && !isSnapshotChosen) return describeDeleted(store, path, current.version, program);
   if (!secret || !wanted) return { path, state: current.value ? 'newer' : 'gone' };
 
   if (hasExpired(live, wanted.expiresAt)) {
-    const message = `expired at ${formatTime(wanted.expiresAt!)}`;
-    const caveat = { subject: path, message, fix: adviseOnExpired(live, store) };
+    const caveat = describeExpired(live, store, path, wanted.expiresAt!);
     return { ...item, state: 'expired', caveats: [isNamed ? { ...caveat, code: 'refused' } : caveat] };
+  }
+  const liveVersion = current.versions.at(-1);
+  if (current.isDeleted && sourcePath === path && isSameVersion(liveVersion, secret.version)) {
+    // If Vault cannot undelete the version, the snapshot's value is written instead.
+    const undelete = await planUndelete(live, store, path, liveVersion!, current);
+    if (undelete.write) return undelete;
   }
   const refusal = await findLostSettings(secret, wanted, comparison);
   if (refusal) return { ...item, state: refusal };
 
   const write = () => writeItem(live, store, wanted, current);
-  const source =
-    sourcePath === path ? current : await ignoreCodes(kv.readLive(sourceStore, sourcePath), 'vault_denied');
   const caveats = isNamed ? describeReplacedSettings(wanted, current) : [];
-  const writable = { ...item, write, caveats, lostVersion: source && findLostVersion(source) };
+  const writable = { ...item, write, caveats, liveVersion };
   if (current.value) return { ...writable, state: 'changed' };
-  if (current.isDeleted) return { ...writable, ...describeDeleted(store, path, current.version, program) };
+  if (current.isDeleted) return { ...writable, state: 'deleted' };
   return { ...writable, state: current.isDestroyed ? 'destroyed' : 'missing' };
 }
 
@@ -188,10 +181,6 @@ function describeReplacedSettings({ path, settings }: WantedItem, current: kv.Li
   if (current.version === 0 || names.length === 0) return [];
   const message = `its settings are replaced, too: ${names.join(', ')}`;
   return [{ subject: path, message, fix: 'if they were changed on purpose, change them again afterwards' }];
-}
-
-function findLostVersion({ value, version, createdAt }: kv.LiveValue): kv.VersionStamp | undefined {
-  return value === undefined && createdAt ? { number: version, createdAt } : undefined;
 }
 
 /**

@@ -1,20 +1,19 @@
 // The input and the result of comparing an item from a snapshot with the live cluster.
 
-import { toShellWord } from '../../base/text/shell-word.ts';
 import type { SnapshotError } from '../../errors.ts';
 import type * as kv from '../../vault/kv.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
 
-export interface RecoveryRequest {
+export interface ItemPaths {
   /** The path to read from the snapshot, without its namespace. The path of a folder ends with a slash. */
   readonly path: string;
   /** The path to write to. It only differs from `path` with `--to`. */
   readonly targetPath: string;
-  /**
-   * Whether the operator has chosen a snapshot with `--snapshot` or `--before`. If so, a deleted secret is
-   * recovered from that snapshot even if Vault could undelete it.
-   */
-  readonly isSnapshotChosen: boolean;
+}
+
+export interface RecoveryRequest extends ItemPaths {
+  /** Whether the operator has passed `--snapshot` or `--before`. */
+  readonly isStateChosen: boolean;
   /** Whether a flag replaces the confirmation of the plan, so that nobody sees what would be overwritten. */
   readonly isUnattended: boolean;
 }
@@ -29,6 +28,8 @@ export interface RecoveryRequest {
  * - `expired`: the snapshot has it, but its time has run out.
  * - `newer`: only the cluster has it.
  * - `gone`: neither has it.
+ * - `folder`: neither has it, but the snapshot has a folder with this name.
+ * - `needs a choice`: it has changed, and the operator has not said which state they want.
  */
 export type ItemState =
   | 'same'
@@ -38,7 +39,9 @@ export type ItemState =
   | 'deleted'
   | 'expired'
   | 'newer'
-  | 'gone';
+  | 'gone'
+  | 'folder'
+  | 'needs a choice';
 
 /**
  * The result of comparing one item with the live cluster. An item is a secret, a transit key, a policy or an
@@ -49,13 +52,13 @@ export interface Difference {
   /** The state of the item, or the error that prevents its comparison or its recovery. */
   readonly state: ItemState | SnapshotError;
   /** When the compared snapshot was taken. It is undefined if no snapshot was needed. */
-  readonly takenAt?: Date;
-  /** The version of the value in the snapshot. This and the next two fields only exist in KV version 2. */
+  readonly takenAt?: Date | undefined;
+  /** With a chosen time, this is when the last snapshot before that time was taken. */
+  readonly asOf?: Date | undefined;
+  /** The version of the value to recover. This and the next field only exist in KV version 2. */
   readonly version?: kv.VersionStamp | undefined;
-  /** The version of the value that Vault serves at this path. */
+  /** The latest version in Vault, which can be deleted. */
   readonly liveVersion?: kv.VersionStamp | undefined;
-  /** The latest version according to Vault's metadata, if Vault no longer serves its value. */
-  readonly lostVersion?: kv.VersionStamp | undefined;
   /** If the item is an engine, this is the snapshot that contains the engine. */
   readonly engineSnapshot?: Snapshot;
   readonly needsRaw?: boolean;
@@ -64,9 +67,8 @@ export interface Difference {
    * can add more warnings to this list.
    */
   readonly caveats?: readonly Caveat[];
-  readonly undeleteCommand?: string;
   /** Why the item is not written without the operator's choice: there might be newer data. */
-  readonly refusal?: SnapshotError;
+  readonly refusal?: SnapshotError | undefined;
   /**
    * Writes the item, and rejects unless Vault then returns what the snapshot has. It is undefined if there is
    * nothing to write.
@@ -81,19 +83,4 @@ export interface Caveat {
   readonly fix: string;
   /** A caveat with a code makes the command fail, because a part of the item is not recovered. */
   readonly code?: 'refused';
-}
-
-export function describeDeleted(
-  { mount, namespace }: kv.SecretsEngine,
-  path: string,
-  version: number,
-  program: string,
-): Difference {
-  const pathInMount = path.slice(mount.length);
-  const namespaceFlag = namespace ? `-namespace=${toShellWord(namespace)} ` : '';
-  const name = `${pathInMount.startsWith('-') ? '-- ' : ''}${toShellWord(pathInMount)}`;
-  const undeleteCommand =
-    `${program} kv undelete ${namespaceFlag}-mount=${toShellWord(mount.slice(0, -1))} ` +
-    `-versions=${version} ${name}`;
-  return { path, state: 'deleted', undeleteCommand };
 }

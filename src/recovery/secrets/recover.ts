@@ -5,15 +5,14 @@
 // whose `write` function recovers the item.
 //
 // This file has the steps, and `src/cli/commands/recover.ts` calls them in this order: `requireAccess`,
-// `findScope`, `searchSnapshots`, and then `writeAll` or `writeWithEngines`. A single KV secret is found in
-// `search/item-finder.ts`, and written by `write/write-item.ts`.
+// `findScope`, the two steps in `search/plan.ts`, and then `writeAll` or `writeWithEngines`.
 //
 // - `leader-connection.ts` connects to the leader, and `live-cluster.ts` describes that connection.
 // - `check-request.ts`, `preflight.ts` and `read-capabilities.ts` check paths and permissions before any key
 //   is typed.
 // - `read-secrets.ts` decrypts snapshots, and `threshold.ts` refuses a snapshot that a few key holders could
 //   have forged.
-// - `search/` looks for each item in older and older snapshots.
+// - `search/` finds the value of each item, in Vault or in the snapshots, and `write/` writes it.
 // - `compare-with-live.ts` compares items with the cluster. `transit-key.ts` helps it with transit keys, and
 //   `write/namespaces.ts` keeps each item in its namespace. `difference.ts` has the types of the request and the result.
 // - `engines/` recovers a whole disabled engine.
@@ -61,16 +60,14 @@ export async function requireAccess({ server, token, ask, namespace, program }: 
 
 /** The paths that the operator wants to recover, grouped by how they can be recovered. */
 export interface RecoveryScope {
-  /** The secrets that Vault can undelete. They need no snapshot. */
-  readonly deleted: readonly Difference[];
-  /** The secrets, transit keys, policies and folders that have to be read from a snapshot. */
+  /** The secrets, transit keys, policies and folders. */
   readonly items: readonly RecoveryRequest[];
   readonly engines: readonly string[];
 }
 
 /**
- * Asks the running cluster whether each path is a disabled engine, a secret that Vault can undelete, or an
- * item to read from a snapshot, and checks the operator's permissions. This needs no snapshot.
+ * Asks the running cluster which paths are disabled engines, and checks the operator's permissions. This needs no
+ * snapshot.
  */
 export async function findScope(
   live: LiveCluster,
@@ -80,13 +77,9 @@ export async function findScope(
   const engines = [...new Set(requests.filter((_, index) => isEngine[index]).map(({ path }) => path))];
   for (const path of engines) await requireEngineAccess(live, path);
 
-  const itemRequests = requests.filter((_, index) => !isEngine[index]);
-  const undeletable = await Promise.all(itemRequests.map((request) => checkRequest(request, live)));
-  return {
-    deleted: undeletable.filter((difference) => difference !== undefined),
-    items: itemRequests.filter((_, index) => !undeletable[index]),
-    engines,
-  };
+  const items = requests.filter((_, index) => !isEngine[index]);
+  await Promise.all(items.map((request) => checkRequest(request, live)));
+  return { items, engines };
 }
 
 /**

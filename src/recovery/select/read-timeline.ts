@@ -52,6 +52,20 @@ export async function readTimeline(
   return await listTimeline(recovery, before, limit);
 }
 
+/** Returns the snapshots from this time on, latest first. */
+export async function readTimelineSince(
+  recovery: Recovery,
+  time: Date,
+): Promise<Pick<Timeline, 'entries' | 'listed'>> {
+  const recent = await readTimeline(recovery, {});
+  const isTruncated = recent.truncatedBefore !== undefined && recent.truncatedBefore > time;
+  const { entries, listed } = isTruncated ? await readTimeline(recovery, {}, 'all') : recent;
+  return {
+    entries: entries.filter((entry) => entry.takenAt >= time),
+    listed: listed.filter(({ taken_at }) => new Date(taken_at) >= time),
+  };
+}
+
 async function readNamed(recovery: Recovery, name: string): Promise<Timeline> {
   const { destinations, deleted, signal } = recovery;
   const toTimeline = (candidates: TimelineEntry['candidates'], blindSpots: readonly TimelineGap[]) => {

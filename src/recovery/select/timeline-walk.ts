@@ -5,7 +5,7 @@ import type { Recovery } from '../recovery.ts';
 import type { Candidate, SnapshotSelector } from './candidates.ts';
 import { decide, mightHideData, type Purpose, type TimelineGap } from './decide.ts';
 import { explainFault, type Snapshot } from './read-snapshot.ts';
-import { readTimeline } from './read-timeline.ts';
+import { readTimeline, readTimelineSince } from './read-timeline.ts';
 import { listClusterIds, type Timeline, type TimelineEntry } from './timeline.ts';
 import { findUnseenLeader } from './unseen-leader.ts';
 
@@ -98,6 +98,25 @@ export class TimelineWalk {
       consecutiveFailures = faults.every(affectsOtherSnapshots) ? consecutiveFailures + 1 : 0;
       if (consecutiveFailures === MAX_CONSECUTIVE_FAILURES) return;
     }
+  }
+
+  /** Returns the result of `read` for the first readable snapshot from this time on. The others become gaps. */
+  async readNext<Result>(
+    recovery: Recovery,
+    time: Date,
+    read: (candidate: Candidate) => Promise<Result>,
+  ): Promise<Result | undefined> {
+    const { entries, listed } = await readTimelineSince(recovery, time);
+    const earlier = this.#timeline.listed.filter(({ taken_at }) => new Date(taken_at) < time);
+    this.#timeline = { ...this.#timeline, listed: [...listed, ...earlier] };
+    let consecutiveFailures = 0;
+    for (const entry of entries.toReversed()) {
+      const outcome = await this.#readAnyCopy(recovery, entry, read);
+      if ('result' in outcome) return outcome.result;
+      this.#skipped.set(entry, [...outcome.faults.map(toGap), ...entry.gaps]);
+      if (outcome.faults.length > 0 && ++consecutiveFailures === MAX_CONSECUTIVE_FAILURES) break;
+    }
+    return undefined;
   }
 
   /** Yields the entries that are worth reading, and records and prints the others. */

@@ -64,6 +64,8 @@ export interface SecretReaderOptions {
    * A KV or transit engine is the exception: its records are read as secrets instead.
    */
   readonly engines?: readonly string[];
+  /** With this, a secret in KV version 2 gets the value of its last version before this time. */
+  readonly before?: Date | undefined;
   /** With this, the secrets of a mount that was moved after the snapshot appear under its new path. */
   readonly mountHistory?: MountHistory;
   /**
@@ -410,7 +412,10 @@ export class SecretReader {
   /** Adds a secret of KV version 2. Its value follows in a later record. */
   #addVersioned({ namespace }: KvV2Section, path: string, metadata: KvMetadata, fingerprint: string): void {
     const versions = metadata.readVersions();
-    const version = versions.findLast(({ isDestroyed }) => !isDestroyed);
+    const { before } = this.#options;
+    const version = versions.findLast(
+      ({ isDestroyed, createdAt }) => !isDestroyed && (!before || createdAt < before),
+    );
     const settings = metadata.readSettings();
     const secret: StoredSecret = {
       kind: 'KV secret',

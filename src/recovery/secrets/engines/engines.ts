@@ -2,7 +2,7 @@
 // KV and transit are filled through their own API. Any other engine has data that its API cannot write, so
 // its *records*, the entries in Vault's storage, are copied with the sys/raw endpoint.
 //
-// This file decides whether a disabled engine can come back. `../search/engine-finder.ts` finds it in a snapshot.
+// This file decides whether a disabled engine can come back. `../search/disabled-engine.ts` finds it in a snapshot.
 //
 // - `engine.ts` describes an engine, and enables an empty engine.
 // - `engine-settings.ts` reads its settings back.

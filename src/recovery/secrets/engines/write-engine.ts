@@ -24,7 +24,7 @@ export async function writeEngine(
     const notReady = () => server.makeError('vault_error', 'not ready');
     await server.pollUntil(() => ignoreCodes(isReady(), 'vault_error'), ENGINE_TIMEOUT_MS, notReady);
 
-    const everything = { path: folder, targetPath: folder, isSnapshotChosen: true, isUnattended: true };
+    const everything = { path: folder, targetPath: folder };
     const differences = await compareWithLive(everything, { secrets, takenAt: snapshot.takenAt }, live);
     const outcomes = await inParallel(differences, writeIfMissing, server.signal);
 

@@ -11,6 +11,7 @@ import { fetchCandidate, type Snapshot } from '../../select/read-snapshot.ts';
 import type { TimelineWalk } from '../../select/timeline-walk.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { decryptSnapshot, type SnapshotSecrets } from '../read-secrets.ts';
+import type { SourceCheck } from './source-check.ts';
 
 /** What a verified snapshot has at the wanted paths. */
 export interface DecryptedSnapshot extends SnapshotSecrets {
@@ -22,6 +23,16 @@ export interface DecryptedSnapshot extends SnapshotSecrets {
 export interface WantedPaths {
   readonly paths: readonly string[];
   readonly engines: readonly string[];
+  /** With this, a secret has the value of its last version before this time. */
+  readonly before?: Date | undefined;
+}
+
+/** What the steps of a search share. */
+export interface SearchContext {
+  readonly recovery: Recovery;
+  readonly live: LiveCluster;
+  readonly sources: SourceCheck;
+  readonly history: HistoryReader;
 }
 
 const MountUuids = v.nullish(v.record(v.string(), v.object({ uuid: v.optional(v.string()) })), {});
@@ -85,13 +96,34 @@ export class HistoryReader implements MountHistory {
     return { snapshot, reader, clusterId, takenAt: snapshot.takenAt, secrets: await this.#collect(reader) };
   }
 
-  /** Yields each intact snapshot from before this time. */
-  readOlder(before: Date): AsyncIterable<DecryptedSnapshot> {
-    return this.#readEach(before, async (candidate, onBytes) => {
-      const reader = this.#createReader({ stopsEarly: false });
-      const snapshot = await fetchCandidate(candidate, this.#recovery, { reader, onBytes });
-      return { snapshot, reader, takenAt: snapshot.takenAt };
+  /** Yields this snapshot, and then each intact one before it. */
+  async *readFrom(first: DecryptedSnapshot): AsyncGenerator<DecryptedSnapshot> {
+    yield first;
+    yield* this.#readEach(first.takenAt, (candidate, onBytes) => this.#readWhole(candidate, onBytes));
+  }
+
+  /** Reads the first intact snapshot from this time on, if there is any. */
+  async readNext(time: Date): Promise<DecryptedSnapshot | undefined> {
+    const { host, progress } = this.#recovery;
+    const next = await this.#walk.readNext(this.#recovery, time, (candidate) => {
+      writeAuditLog(`reads ${this.#wanted.paths.join(', ')} from ${candidate.name}`, host);
+      return progress.track(`reading ${candidate.name}`, (onProgress) =>
+        this.#readWhole(candidate, (bytes) => onProgress(bytes, candidate.size)),
+      );
     });
+    return next && { ...next, secrets: await this.#collect(next.reader) };
+  }
+
+  /** Returns the UUID of the engine with this path in a snapshot, or without one, in Vault. */
+  findEngineUuid(fullPath: string, contents?: DecryptedSnapshot): string | undefined {
+    const uuids = contents ? [...contents.reader.mounts.keys()] : [...this.laterPaths.keys()];
+    return uuids.find((uuid) => fullPath.startsWith(this.laterPaths.get(uuid)!));
+  }
+
+  async #readWhole(candidate: Candidate, onBytes: (bytes: number) => void) {
+    const reader = this.#createReader({ stopsEarly: false });
+    const snapshot = await fetchCandidate(candidate, this.#recovery, { reader, onBytes });
+    return { snapshot, reader, takenAt: snapshot.takenAt };
   }
 
   /**

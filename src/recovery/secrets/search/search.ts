@@ -1,86 +1,155 @@
-// This folder finds lost items in snapshots. The operator rarely knows when a secret was deleted, so the search
-// goes back through the timeline, and shows each snapshot to one *finder* for each path, until all are done.
-//
-// - `history-reader.ts` decrypts the snapshots, and follows engines that were moved.
-// - `item-finder.ts`, `folder-finder.ts` and `engine-finder.ts` are the finders, and share `finder.ts`.
-// - `source-check.ts` decides whether the snapshot that a finder has picked can be used.
-// - `key-history.ts` notices a transit key that was trimmed, or deleted and created again.
-// - `canary-paths.ts` names the daemon's own secrets, which are not recovered with their folder.
-// - `list-versions.ts` lists every version in every snapshot, for `recover --versions`.
+// Reads the snapshots that a plan needs, and compares what they have with the cluster.
 
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { SnapshotError } from '../../../errors.ts';
-import type { VersionStamp } from '../../../vault/kv.ts';
+import * as kv from '../../../vault/kv.ts';
 import type { Recovery } from '../../recovery.ts';
+import type { TimelineGap } from '../../select/decide.ts';
 import type { Snapshot } from '../../select/read-snapshot.ts';
 import { TimelineWalk } from '../../select/timeline-walk.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
 import { checkEngines } from '../engines/engines.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
-import { EngineFinder } from './engine-finder.ts';
-import type { Finder } from './finder.ts';
-import { FolderFinder } from './folder-finder.ts';
-import { type DecryptedSnapshot, HistoryReader, type WantedPaths } from './history-reader.ts';
-import { ItemFinder } from './item-finder.ts';
-import { findLostKeyVersions } from './key-history.ts';
+import { type ChosenState, planChosenState } from './chosen-state.ts';
+import { planDisabledEngine, requireWholeEngine } from './disabled-engine.ts';
+import {
+  type DecryptedSnapshot,
+  HistoryReader,
+  type SearchContext,
+  type WantedPaths,
+} from './history-reader.ts';
+import { explainNotFound, findLastValue, planFromSnapshot } from './last-value.ts';
 import type { SourceCheck } from './source-check.ts';
+import { readVersions } from './vault-versions.ts';
 
 interface Wanted {
+  /** Without a time or a named snapshot, these must be single items that are lost. */
   readonly items: readonly RecoveryRequest[];
   readonly engines: readonly string[];
+  readonly before?: Date | undefined;
 }
 
-/** Finds the items in this snapshot or an older one, and compares them with the cluster. Writes nothing. */
+/** Finds the items and engines, starting with this snapshot. Writes nothing. */
 export async function searchSnapshots(
   recovery: Recovery,
   live: LiveCluster,
   snapshot: Snapshot,
-  { items, engines }: Wanted,
+  wanted: Wanted,
   sources: SourceCheck,
 ): Promise<readonly Difference[]> {
+  const { context, first } = await openSearch(recovery, live, snapshot, wanted, sources);
+  const state = await readChosenState(context, first, wanted);
+  const snapshots = state ? [first] : await readUntilFound(context, first, wanted);
+
+  const differences: Difference[] = [];
+  for (const request of wanted.items) {
+    const found = state
+      ? await planChosenState(context, state, request)
+      : [await planLostItem(context, snapshots, request)];
+    const isFolder = snapshots.some(({ reader }) => reader.folders.has(withNamespace(live, request.path)));
+    for (const difference of found)
+      differences.push(
+        isFolder && difference.state === 'gone' ? { ...difference, state: 'folder' } : difference,
+      );
+  }
+
+  const engines = [];
+  for (const path of wanted.engines) {
+    const latest = { earlier: findEngineSnapshot(context, snapshots, path) };
+    const { difference, engine } = await planDisabledEngine(context, state ?? latest, path);
+    differences.push(difference);
+    if (engine) engines.push(engine);
+  }
+  await checkEngines(recovery, live, engines);
+  const asOf = wanted.before && state?.earlier?.takenAt;
+  return differences.map((difference) => ({ ...explainMove(difference, context.history, live), asOf }));
+}
+
+/** Decrypts the wanted paths in the first snapshot, and checks that it is authentic. */
+export async function openSearch(
+  recovery: Recovery,
+  live: LiveCluster,
+  snapshot: Snapshot,
+  { items, engines, before }: Wanted,
+  sources: SourceCheck,
+) {
   const itemPaths = items.map(({ path }) => withNamespace(live, path));
   const enginePaths = engines.map((path) => withNamespace(live, path));
-  const wanted = { paths: [...itemPaths, ...enginePaths], engines: enginePaths };
+  const wanted = { paths: [...itemPaths, ...enginePaths], engines: enginePaths, before };
   const { history, first } = await openHistory(recovery, live, snapshot, sources.walk, wanted);
-  refuseWrongPaths(first, itemPaths, live.program);
+  refuseOtherEngines(first, itemPaths, live.program);
   await sources.confirmAuthentic(recovery, live, first);
+  const context: SearchContext = { recovery, live, sources, history };
+  return { context, first };
+}
 
-  const context = {
-    recovery,
-    live,
-    sources,
-    laterPaths: history.laterPaths,
-    latestVersions: new Map<string, VersionStamp>(),
+/** Returns undefined if the operator has chosen neither a time nor a snapshot. */
+async function readChosenState(
+  { live, sources, history }: SearchContext,
+  first: DecryptedSnapshot,
+  { items, engines, before }: Wanted,
+): Promise<ChosenState | undefined> {
+  if (sources.walk.request.snapshot) return { earlier: first };
+  if (!before) return undefined;
+  const earlier = first.takenAt < before ? first : undefined;
+  const stores = await Promise.all(items.map(({ path }) => kv.requireEngine(live, path)));
+  const hasVersions =
+    stores.some(({ kind }) => kind === 'versioned') ||
+    engines.some((path) => first.reader.findEngine(withNamespace(live, path))?.kvV2Prefix);
+  // A restore follows a safety snapshot right away, so the next snapshot has another history.
+  if (!hasVersions || earlier?.snapshot.manifest?.reason === 'before a restore') return { before, earlier };
+  return { before, earlier, later: (await history.readNext(before)) ?? 'Vault' };
+}
+
+/** Reads older and older snapshots until they have all items and engines. Returns them latest first. */
+async function readUntilFound(context: SearchContext, first: DecryptedSnapshot, { items, engines }: Wanted) {
+  const { live, history } = context;
+  const lostItems = [];
+  for (const { path } of items)
+    lostItems.push({
+      fullPath: withNamespace(live, path),
+      lastInVault: (await readVersions(live, path)).at(-1),
+    });
+
+  const snapshots: DecryptedSnapshot[] = [];
+  for await (const contents of history.readFrom(first)) {
+    snapshots.push(contents);
+    const missingEngines = engines.filter((path) => !findEngineSnapshot(context, snapshots, path));
+    for (const path of missingEngines) requireWholeEngine(context, path);
+    const hasItems = lostItems.every(
+      ({ fullPath, lastInVault }) => findLastValue(snapshots, fullPath, lastInVault).isFinal,
+    );
+    if (hasItems && missingEngines.length === 0) break;
+  }
+  return snapshots;
+}
+
+function findEngineSnapshot({ live }: SearchContext, snapshots: readonly DecryptedSnapshot[], path: string) {
+  return snapshots.find(({ reader }) => reader.findEngine(withNamespace(live, path)));
+}
+
+async function planLostItem(
+  context: SearchContext,
+  snapshots: readonly DecryptedSnapshot[],
+  request: RecoveryRequest,
+): Promise<Difference> {
+  const { live } = context;
+  const { path, targetPath, isUnattended } = request;
+  const lastInVault = (await readVersions(live, path)).at(-1);
+  const { source, lastVersion } = findLastValue(snapshots, withNamespace(live, path), lastInVault);
+  if (!source) return await explainNotFound(context, targetPath);
+  // The target can have a value with `--to`, or if someone has just written one.
+  const listOtherGaps = ({ state }: Difference) =>
+    isUnattended && (state === 'changed' || state === 'deleted') ? [describeCurrentValue()] : [];
+  return await planFromSnapshot(context, request, source, lastVersion, listOtherGaps);
+}
+
+function describeCurrentValue(): TimelineGap {
+  const advice = 'check whether that value is wrong';
+  return {
+    kind: 'newer state',
+    error: new SnapshotError('refused', 'Vault has another value now', { advice }),
   };
-  const itemFinders = items.map((request) =>
-    request.path.endsWith('/') ? new FolderFinder(context, request) : new ItemFinder(context, request),
-  );
-  const engineFinders = engines.map((path) => new EngineFinder(context, path));
-  const finders = [...itemFinders, ...engineFinders];
-
-  const searching = new Set<Finder>(finders);
-  const inspect = async (contents: DecryptedSnapshot) => {
-    for (const [path, { versions }] of contents.secrets)
-      if (versions.length > 0 && !context.latestVersions.has(path))
-        context.latestVersions.set(path, versions.at(-1)!);
-    for (const finder of searching) if ((await finder.inspect(contents)) === 'done') searching.delete(finder);
-  };
-  await inspect(first);
-  if (searching.size > 0 && !sources.walk.request.snapshot)
-    for await (const contents of history.readOlder(first.takenAt)) {
-      await inspect(contents);
-      if (searching.size === 0) break;
-    }
-
-  const differences = await collectDifferences(finders);
-  await checkEngines(
-    recovery,
-    live,
-    engineFinders.flatMap(({ engine }) => engine ?? []),
-  );
-  for (const lostKey of await findLostKeyVersions(context, first, items, [...differences.values()]))
-    differences.set(lostKey.path, lostKey);
-  return [...differences.values()].map((difference) => explainMove(difference, history, live));
 }
 
 /**
@@ -117,28 +186,14 @@ async function openHistory(
   return { history: wholeHistory, first: await wholeHistory.readFirst(snapshot) };
 }
 
-/** Throws if the snapshot shows that a path is not what the operator takes it for. */
-function refuseWrongPaths({ reader }: DecryptedSnapshot, paths: readonly string[], program: string): void {
-  for (const path of reader.folders) {
-    const advice = `write ${path}/. If there was also a secret with this name, add --before TIME`;
-    if (!reader.found.has(path)) throw new SnapshotError('usage', 'is a folder', { subject: path, advice });
-  }
+/** Throws if another type of engine was at one of these paths. */
+function refuseOtherEngines({ reader }: DecryptedSnapshot, paths: readonly string[], program: string): void {
   for (const path of paths) {
     const { type = 'kv' } = reader.findEngine(path) ?? {};
     const advice = `to recover it, first rename the new engine with "${program} secrets move"`;
     if (type !== 'kv')
       throw new SnapshotError('refused', `is in use, but was a ${type} engine`, { subject: path, advice });
   }
-}
-
-/** Returns the results by path. If the operator has named both an item and its folder, the item's result wins. */
-async function collectDifferences(finders: readonly Finder[]): Promise<Map<string, Difference>> {
-  const differences = new Map<string, Difference>();
-  for (const finder of finders)
-    for (const difference of await finder.finish())
-      if (finder instanceof ItemFinder || !differences.has(difference.path))
-        differences.set(difference.path, difference);
-  return differences;
 }
 
 /** If nothing was found because the path's engine was moved, this adds the new path to the result. */

@@ -18,15 +18,22 @@ import { confirmThreshold, type ThresholdRules } from '../threshold.ts';
 export class SourceCheck {
   readonly walk: TimelineWalk;
   readonly #rules: ThresholdRules;
-  readonly #acceptedClusters = new Set<string | undefined>();
+  readonly #acceptedClusters: Set<string | undefined>;
   /** The checksums of the archives whose threshold has passed the check. */
-  readonly #acceptedThresholds = new Set<string>();
+  readonly #acceptedThresholds: Set<string>;
   /** The checksums of the archives that are known to be authentic, and from an accepted cluster. */
   readonly #authentic = new Set<string>();
 
-  constructor(walk: TimelineWalk, rules: ThresholdRules) {
+  constructor(walk: TimelineWalk, rules: ThresholdRules, previous?: SourceCheck) {
     this.walk = walk;
     this.#rules = rules;
+    this.#acceptedClusters = previous ? previous.#acceptedClusters : new Set();
+    this.#acceptedThresholds = previous ? previous.#acceptedThresholds : new Set();
+  }
+
+  /** Returns a check for another walk, which knows the answers so far. */
+  withWalk(walk: TimelineWalk): SourceCheck {
+    return new SourceCheck(walk, this.#rules, this);
   }
 
   /**

@@ -1,4 +1,5 @@
-// This folder makes sure that a recovered item is the same as before. `namespaces.ts` keeps it in its namespace.
+// This folder makes sure that a recovered item is the same as before. `namespaces.ts` keeps it in its namespace,
+// and `undelete.ts` lets Vault undelete it.
 // This file writes a KV secret or a policy with its expiry and its settings, and reads all of that back.
 //
 // The API of KV version 2 cannot set when a version expires. The server adds the secret's `delete_version_after`
@@ -10,6 +11,7 @@ import { poll } from '../../../base/time/clock.ts';
 import { formatTime, MINUTE_MS } from '../../../base/units.ts';
 import { formatMessage, SnapshotError, toSnapshotError } from '../../../errors.ts';
 import * as kv from '../../../vault/kv.ts';
+import type { Caveat } from '../difference.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { readCapabilities } from '../read-capabilities.ts';
 
@@ -69,7 +71,16 @@ export function hasExpired(live: LiveCluster, expiresAt: Date | undefined): bool
   return expiresAt !== undefined && msUntil(live, expiresAt) < MIN_LIFETIME_MS;
 }
 
-export function adviseOnExpired({ program }: LiveCluster, { kind }: kv.SecretsEngine): string {
+export function describeExpired(
+  live: LiveCluster,
+  store: kv.SecretsEngine,
+  path: string,
+  time: Date,
+): Caveat {
+  return { subject: path, message: `expired at ${formatTime(time)}`, fix: adviseOnExpired(live, store) };
+}
+
+function adviseOnExpired({ program }: LiveCluster, { kind }: kv.SecretsEngine): string {
   if (kind === 'policies')
     return 'if this access is still needed, write the policy again with a new expiration';
   return `if you still need the value, run "vault-snapshotd shell --before TIME", and there "${program} kv undelete"`;

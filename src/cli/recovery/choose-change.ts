@@ -1,0 +1,26 @@
+import { toOneLine } from '../../base/text/one-line.ts';
+import { SnapshotError } from '../../errors.ts';
+import type { ChooseChange } from '../../recovery/secrets/search/plan.ts';
+import type { CommandContext } from '../context.ts';
+import { askOperator } from './prompts.ts';
+
+/** Returns a function that lists the changes of a path on the terminal, and asks the operator for one. */
+export function createChangePrompt(context: CommandContext): ChooseChange {
+  const { host } = context;
+  return async (path, changes, mightHaveOlder) => {
+    host.err(`\nChanges of ${toOneLine(path)}, latest first:\n`);
+    for (const [index, { what, when }] of changes.entries())
+      host.err(`${String(index + 1).padStart(3)}  ${toOneLine(what)}\n     ${when}\n`);
+    if (!mightHaveOlder) host.err('The snapshots have no older changes.\n');
+
+    const numbers = changes.length > 1 ? `1-${changes.length}` : '1';
+    const question = `Go back to before which change? [${numbers}${mightHaveOlder ? ', or o for older ones' : ''}] `;
+    const answer = await askOperator(`\n${question}`, 'add --before TIME', context);
+    if (mightHaveOlder && /^o(lder)?$/i.test(answer)) return 'older';
+    const change = /^\d+$/.test(answer) ? changes[Number(answer) - 1] : undefined;
+    if (change) return change.before;
+    throw new SnapshotError('refused', 'no change was chosen', {
+      advice: 'answer with the number of a change',
+    });
+  };
+}

@@ -1,0 +1,190 @@
+// A snapshot or a time names one state. For a time, that is the last snapshot before it, together with the writes
+// and deletions that KV version 2 has recorded up to that time. Those are in the next snapshot, or if there is
+// none, in Vault.
+
+import { toShellWord } from '../../../base/text/shell-word.ts';
+import { formatTime } from '../../../base/units.ts';
+import { SnapshotError } from '../../../errors.ts';
+import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
+import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
+import * as kv from '../../../vault/kv.ts';
+import { compareWithLive } from '../compare-with-live.ts';
+import type { Difference, ItemPaths } from '../difference.ts';
+import { withNamespace } from '../live-cluster.ts';
+import { listItems } from './canary-paths.ts';
+import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
+import { explainNotFound, planFromSnapshot } from './last-value.ts';
+import { planFromVault, readVaultVersions } from './vault-versions.ts';
+import { describeVersion, findVersionAt, isSameVersion, wasServed, wasWrittenBefore } from './versions.ts';
+
+export interface ChosenState {
+  /** The time in `--before`. It is undefined for a snapshot. */
+  readonly before?: Date | undefined;
+  /** The named snapshot, or the last one before the time. It is undefined if the time is before all snapshots. */
+  readonly earlier: DecryptedSnapshot | undefined;
+  /** Where the changes after `earlier` are recorded. It is undefined if they do not matter. */
+  readonly later?: DecryptedSnapshot | 'Vault' | undefined;
+}
+
+export interface ServedItem {
+  readonly fullPath: string;
+  readonly version: SecretVersion | undefined;
+  /** This is undefined if neither snapshot has the value of that version. */
+  readonly stored: { readonly secret: StoredSecret; readonly source: DecryptedSnapshot } | undefined;
+}
+
+/** Returns the items at this path that Vault served in the chosen state. */
+export function listServed(
+  { recovery }: SearchContext,
+  { before, earlier, later }: ChosenState,
+  wantedPath: string,
+  inVault: ReadonlyMap<string, Pick<StoredSecret, 'versions'>> = new Map(),
+): readonly ServedItem[] {
+  const laterSnapshot = later === 'Vault' ? undefined : later;
+  const earlierItems = listItems(recovery, earlier?.secrets ?? new Map<string, StoredSecret>(), wantedPath);
+  const laterItems = laterSnapshot ? listItems(recovery, laterSnapshot.secrets, wantedPath) : inVault;
+  const served: ServedItem[] = [];
+  for (const fullPath of new Set([...earlierItems.keys(), ...laterItems.keys()])) {
+    const secret = earlierItems.get(fullPath);
+    const versions = secret?.versions ?? [];
+    const version = before
+      ? findVersionAt(before, versions, laterItems.get(fullPath)?.versions ?? [])
+      : versions.at(-1);
+    if (version ? !wasServed(version, before ?? earlier!.takenAt) : !secret?.value) continue;
+    const stored =
+      secret && (!version || isSameVersion(secret.version, version))
+        ? { secret, source: earlier! }
+        : findInLaterSnapshot(laterSnapshot, fullPath, version);
+    served.push({ fullPath, version, stored });
+  }
+  return served;
+}
+
+function findInLaterSnapshot(
+  source: DecryptedSnapshot | undefined,
+  fullPath: string,
+  wanted: SecretVersion | undefined,
+): ServedItem['stored'] {
+  const secret = source?.secrets.get(fullPath);
+  if (!source || !secret?.version || !isSameVersion(secret.version, wanted)) return undefined;
+  // A deletion after the chosen time must not look like an expiry.
+  const { deletedAt, isSetToExpire } = secret.version;
+  const isDeleted = !isSetToExpire && deletedAt !== undefined && deletedAt <= source.takenAt;
+  const version = isDeleted ? { ...secret.version, deletedAt: undefined } : secret.version;
+  return { secret: { ...secret, version }, source };
+}
+
+/** Compares an item or a folder in the chosen state with the cluster. */
+export async function planChosenState(
+  context: SearchContext,
+  state: ChosenState,
+  request: ItemPaths,
+): Promise<readonly Difference[]> {
+  const { recovery, live, sources } = context;
+  const { before, earlier, later } = state;
+  const { path, targetPath } = request;
+  const fullPath = withNamespace(live, path);
+  const isFolder = path.endsWith('/');
+  // A named secret also comes back if it was deleted in the named snapshot. That can be its only trace.
+  if (!isFolder && !before && earlier?.secrets.get(fullPath)?.value)
+    return [
+      await planFromSnapshot(context, request, earlier, earlier.secrets.get(fullPath)!.versions.at(-1)),
+    ];
+
+  const asksVault = later === 'Vault' && (await kv.requireEngine(live, path)).kind === 'versioned';
+  const inVault = asksVault ? await readVaultVersions(context, path, []) : undefined;
+  const served = listServed(context, state, fullPath, inVault);
+  if (served.length === 0)
+    return [await explainNotFound(context, targetPath, earlier, describeAbsence(state))];
+
+  const bySource = Map.groupBy(served, ({ stored }) => stored?.source);
+  let refusal: SnapshotError | undefined;
+  for (const source of new Set([earlier, ...bySource.keys()]))
+    if (source) refusal ??= await sources.findRefusal(recovery, live, source.snapshot, { path, gaps: [] });
+  if (refusal) return [{ path: targetPath, state: refusal, takenAt: earlier?.takenAt }];
+
+  const differences: Difference[] = [];
+  for (const [source, items] of bySource) {
+    const compare = () =>
+      source ? compareStored(context, request, source, items) : planUnstored(context, request, state, items);
+    for (const difference of await recovery.progress.track('comparing with the cluster', compare))
+      differences.push(isFolder ? protectNewerValue(context, request, state, difference) : difference);
+  }
+  return differences.sort((a, b) => (a.path < b.path ? -1 : 1));
+}
+
+function describeAbsence({ before, earlier }: ChosenState): string {
+  return before ? `not found at ${formatTime(before)}` : `not found in ${earlier!.snapshot.name}`;
+}
+
+async function compareStored(
+  { live }: SearchContext,
+  request: ItemPaths,
+  { takenAt }: DecryptedSnapshot,
+  items: readonly ServedItem[],
+): Promise<readonly Difference[]> {
+  const secrets = new Map(items.map(({ fullPath, stored }) => [fullPath, stored!.secret]));
+  const differences = await compareWithLive(request, { takenAt, secrets }, live);
+  return differences.map((difference) => ({ ...difference, takenAt }));
+}
+
+/** Plans the versions that are in neither snapshot. If Vault lacks one, too, an older version needs a choice. */
+async function planUnstored(
+  context: SearchContext,
+  request: ItemPaths,
+  { earlier }: ChosenState,
+  items: readonly ServedItem[],
+): Promise<readonly Difference[]> {
+  const { live } = context;
+  const plan = async ({ fullPath, version }: ServedItem): Promise<Difference> => {
+    const name = fullPath.slice(withNamespace(live, request.path).length);
+    const item = { path: `${request.path}${name}`, targetPath: `${request.targetPath}${name}` };
+    const path = item.targetPath;
+    const fromVault = await planFromVault(live, item, version!);
+    if (fromVault) return fromVault;
+
+    const lost = `its ${describeVersion(version!)} is in no snapshot, and no longer in Vault`;
+    const advice = `to list the other versions, run: vault-snapshotd recover ${toShellWord(item.path)} --versions`;
+    if (name && (await kv.read(await kv.requireEngine(live, path), path)))
+      return {
+        path,
+        state: 'changed',
+        caveats: [{ subject: path, message: `overwritten: ${lost}`, fix: advice }],
+      };
+    const older =
+      earlier?.secrets.get(fullPath)?.value && (await planFromSnapshot(context, item, earlier, version));
+    if (older && older.state !== 'same') return older;
+    return { path, state: new SnapshotError('not_found', lost, { subject: path, advice }) };
+  };
+  const differences: Difference[] = [];
+  // The items are planned one after the other, because each can lead to a question.
+  for (const item of items) differences.push(await plan(item));
+  return differences;
+}
+
+/** A folder replaces no value, and hides no newer version. For that, the operator has to name the secret. */
+function protectNewerValue(
+  { recovery }: SearchContext,
+  request: ItemPaths,
+  { before, earlier }: ChosenState,
+  difference: Difference,
+): Difference {
+  const { path, state, version, liveVersion, write, caveats = [] } = difference;
+  const sourcePath = `${request.path}${path.slice(request.targetPath.length)}`;
+  const formatCommand = () => recovery.formatCommand(before ?? earlier!.snapshot.name, sourcePath);
+  if (state === 'expired') return { ...difference, caveats: caveats.map(({ code: _, ...note }) => note) };
+  if (state === 'changed' && (write || difference.refusal)) {
+    const note = {
+      subject: path,
+      message: 'overwritten',
+      fix: `to replace its value, run: ${formatCommand()}`,
+    };
+    return { ...difference, write: undefined, refusal: undefined, caveats: [note] };
+  }
+
+  const isNewer = path !== sourcePath || !version || wasWrittenBefore(version, liveVersion);
+  if (state !== 'deleted' || !write || !liveVersion || !isNewer) return difference;
+  const fact = `has the newer ${describeVersion(liveVersion)}, which is deleted`;
+  const advice = `undelete that by recovering this path without a time. Or for the older value, run: ${formatCommand()}`;
+  return { ...difference, write: undefined, refusal: new SnapshotError('refused', fact, { advice }) };
+}

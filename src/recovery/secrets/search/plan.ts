@@ -1,0 +1,217 @@
+// This folder finds what a recovery writes. It never guesses which state the operator means:
+//
+// - A time or a snapshot names one state: `chosen-state.ts`.
+// - Without one, a lost item gets its last value: `last-value.ts`. So does a disabled engine: `disabled-engine.ts`.
+// - For a folder or an item that Vault still serves, the operator chooses a time from a list: `changes.ts`.
+//
+// This file decides which of these applies to each path, and asks Vault first: `vault-versions.ts`. `search.ts`
+// then reads the snapshots with `history-reader.ts`, and `source-check.ts` decides whether they can be used.
+// `versions.ts` compares versions, `canary-paths.ts` names the daemon's own secrets, and `list-versions.ts` is
+// for `recover --versions`.
+
+import { ignoreFailure } from '../../../errors.ts';
+import * as kv from '../../../vault/kv.ts';
+import type { Recovery } from '../../recovery.ts';
+import type { SnapshotSelector } from '../../select/candidates.ts';
+import { withLatestIntact } from '../../select/choose.ts';
+import type { Snapshot } from '../../select/read-snapshot.ts';
+import { readTimelineSince } from '../../select/read-timeline.ts';
+import { TimelineWalk, type WalkRequest } from '../../select/timeline-walk.ts';
+import { forgottenSlashError } from '../check-request.ts';
+import type { Difference, RecoveryRequest } from '../difference.ts';
+import { existsForOperator, type LiveCluster } from '../live-cluster.ts';
+import { type Change, listVersionChanges, readChanges } from './changes.ts';
+import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
+import { explainNotFound } from './last-value.ts';
+import { openSearch, searchSnapshots } from './search.ts';
+import type { SourceCheck } from './source-check.ts';
+import { planFromVault, readVersions } from './vault-versions.ts';
+
+/** Lets the operator choose a change, and returns the time before it. They can only answer `older` if allowed. */
+export type ChooseChange = (
+  path: string,
+  changes: readonly Change[],
+  mightHaveOlder: boolean,
+) => Promise<Date | 'older'>;
+
+export interface Planner {
+  readonly recovery: Recovery;
+  readonly live: LiveCluster;
+  readonly selector: SnapshotSelector;
+  /** This is undefined without a terminal, and with `--yes`. */
+  readonly chooseChange: ChooseChange | undefined;
+}
+
+/** A request for which Vault is not enough. */
+export type SnapshotTask =
+  /** The flags name the state, or else the item is lost. */
+  | { readonly kind: 'search'; readonly request: RecoveryRequest }
+  | { readonly kind: 'chosen time'; readonly request: RecoveryRequest; readonly before: Date }
+  /** The operator has already seen the changes in `known`. */
+  | { readonly kind: 'needs a choice'; readonly request: RecoveryRequest; readonly known: readonly Change[] };
+
+/** Plans a request without any snapshot, or says what is left to do with snapshots. */
+export async function planWithVault(
+  planner: Planner,
+  request: RecoveryRequest,
+): Promise<Difference | SnapshotTask> {
+  const { recovery, live, selector, chooseChange } = planner;
+  const { path } = request;
+  const search = { kind: 'search', request } as const;
+  if (selector.snapshot) return search;
+  if (selector.before) return (await planVersionAt(planner, request, selector.before)) ?? search;
+
+  const versions = await readVersions(live, path);
+  const isLost = !path.endsWith('/') && !(await existsForOperator(await kv.requireEngine(live, path), path));
+  if (isLost)
+    return (versions.length > 0 && (await planFromVault(live, request, versions.at(-1)!))) || search;
+
+  const known = listVersionChanges(path, versions, recovery.host.clock.now());
+  if (known.length > 0 && !chooseChange) return describeChoices(recovery, request, known);
+  const before = known.length > 0 ? await chooseChange!(path, known, true) : 'older';
+  if (before === 'older') return { kind: 'needs a choice', request, known };
+  return (await planVersionAt(planner, request, before)) ?? { kind: 'chosen time', request, before };
+}
+
+/** Plans the version that a secret had right before this time, if Vault still has it. */
+async function planVersionAt({ recovery, live }: Planner, request: RecoveryRequest, before: Date) {
+  const version = (await readVersions(live, request.path)).findLast(({ createdAt }) => createdAt < before);
+  if (!version || (version.deletedAt && version.deletedAt < before)) return undefined;
+  // After a restore, Vault no longer knows the versions that it had at that time.
+  const timeline = await ignoreFailure(readTimelineSince(recovery, before), recovery.signal);
+  if (timeline?.entries.some(({ safetySnapshot }) => safetySnapshot)) return undefined;
+  return await planFromVault(live, request, version);
+}
+
+/**
+ * Starts the walk for a recovery. A single secret can also be found in a later snapshot, so if there is none before
+ * the time, this starts at the latest one.
+ */
+export async function startWalk(recovery: Recovery, request: WalkRequest, paths: readonly string[]) {
+  const walk = await TimelineWalk.start(recovery, request, 'items');
+  const needsEarlier = !request.before || paths.some((path) => path.endsWith('/'));
+  if (needsEarlier || walk.timeline.entries.length > 0) return walk;
+  return await TimelineWalk.start(recovery, { ...request, before: undefined }, 'items');
+}
+
+/** Plans the tasks and the disabled engines. `snapshot` is the latest one that the flags allow. */
+export async function planWithSnapshots(
+  planner: Planner,
+  snapshot: Snapshot,
+  sources: SourceCheck,
+  { tasks, engines }: { readonly tasks: readonly SnapshotTask[]; readonly engines: readonly string[] },
+): Promise<readonly Difference[]> {
+  const { recovery, live, selector, chooseChange } = planner;
+  const items = tasks.filter(({ kind }) => kind === 'search').map(({ request }) => request);
+  const wanted = { items, engines, before: selector.before };
+  const found =
+    items.length + engines.length > 0 ? await searchSnapshots(recovery, live, snapshot, wanted, sources) : [];
+
+  const differences = found.filter(({ state }) => state !== 'folder');
+  for (const task of tasks) {
+    const { path, targetPath } = task.request;
+    if (task.kind === 'chosen time')
+      differences.push(...(await planTime(planner, sources, task.request, task.before)));
+    if (task.kind === 'needs a choice')
+      differences.push(...(await planChoice(planner, snapshot, sources, task)));
+    if (!found.some((difference) => difference.state === 'folder' && difference.path === targetPath))
+      continue;
+
+    // The operator has forgotten the slash. They have already typed the keys, and still have to confirm the plan.
+    if (!chooseChange) throw forgottenSlashError(path);
+    recovery.print(`${path}: is a folder`);
+    const request = { ...task.request, path: `${path}/`, targetPath: `${targetPath}/` };
+    const folderTask = (await planWithVault(planner, request)) as SnapshotTask;
+    differences.push(
+      ...(await planWithSnapshots(planner, snapshot, sources, { tasks: [folderTask], engines: [] })),
+    );
+  }
+  return differences;
+}
+
+/** Reads back until there is a change, and further as long as the operator asks for older ones. */
+async function planChoice(
+  planner: Planner,
+  snapshot: Snapshot,
+  sources: SourceCheck,
+  { request, known }: Extract<SnapshotTask, { kind: 'needs a choice' }>,
+): Promise<readonly Difference[]> {
+  const { recovery, live, chooseChange } = planner;
+  const { path, targetPath } = request;
+  const { context, first } = await openSearch(
+    recovery,
+    live,
+    snapshot,
+    { items: [request], engines: [] },
+    sources,
+  );
+  const changes = [...known];
+  const isNew = ({ before }: Change) => !changes.some((other) => other.before.getTime() === before.getTime());
+  const steps = readChanges(context, first, path);
+  let choice: Date | 'older' = 'older';
+  try {
+    while (choice === 'older') {
+      const step = await steps.next();
+      if (step.done && changes.length === 0)
+        return [
+          step.value
+            ? await describeNoChange(context, first, targetPath)
+            : await explainNotFound(context, targetPath),
+        ];
+      const added = step.done ? [] : step.value.filter(isNew);
+      if (!step.done && added.length === 0) continue;
+      changes.push(...added);
+      if (!chooseChange) return [describeChoices(recovery, request, changes)];
+      choice = await chooseChange(path, changes, !step.done);
+    }
+  } finally {
+    await steps.return(true);
+  }
+  const fromVault = await planVersionAt(planner, request, choice);
+  return fromVault ? [fromVault] : await planTime(planner, sources, request, choice);
+}
+
+/** Plans a time that the operator has chosen from a list, just as if they had passed it with `--before`. */
+async function planTime(
+  { recovery, live }: Planner,
+  sources: SourceCheck,
+  request: RecoveryRequest,
+  before: Date,
+) {
+  const walk = await startWalk(recovery, { ...sources.walk.request, before }, [request.path]);
+  const wanted = { items: [request], engines: [], before };
+  return await withLatestIntact(recovery, walk, (snapshot) =>
+    searchSnapshots(recovery, live, snapshot, wanted, sources.withWalk(walk)),
+  );
+}
+
+function describeChoices(
+  { formatCommand }: Recovery,
+  { path, targetPath }: RecoveryRequest,
+  changes: readonly Change[],
+): Difference {
+  const choices = changes.map(({ what, when, before }) => ({
+    subject: path,
+    code: 'refused' as const,
+    message: `${what}, ${when}`,
+    fix: `to go back to before that, run: ${formatCommand(before, path)}`,
+  }));
+  const fix = 'run this in a terminal without --yes, or add --versions';
+  const older = { subject: path, message: 'older changes are not listed', fix };
+  return { path: targetPath, state: 'needs a choice', caveats: [...choices, older] };
+}
+
+/** Only a snapshot that might be newer makes the command fail, not an old one that is unreadable. */
+async function describeNoChange(
+  { recovery, sources }: SearchContext,
+  { snapshot }: DecryptedSnapshot,
+  path: string,
+): Promise<Difference> {
+  const [newer] = await sources.walk.findGaps(recovery, snapshot);
+  const { error } = newer ?? (await sources.walk.findGaps(recovery))[0] ?? {};
+  const fact = 'nothing was deleted or overwritten, compared with these snapshots';
+  const caveat = error
+    ? { message: `${fact}, but the search is incomplete: ${error.message}`, fix: error.advice }
+    : { message: fact, fix: 'to see what they have, add --versions' };
+  return { path, state: 'same', caveats: [{ subject: path, ...caveat, ...(newer && { code: 'refused' }) }] };
+}

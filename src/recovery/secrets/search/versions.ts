@@ -1,0 +1,46 @@
+// KV version 2 records when each version of a secret was written, and when it was deleted. It records no time when
+// a version is destroyed or undeleted, or when the whole secret is purged. This file does no I/O.
+
+import { formatTime } from '../../../base/units.ts';
+import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
+import type { VersionStamp } from '../../../vault/kv.ts';
+
+type MaybeVersion = VersionStamp | undefined;
+
+export function isSameVersion(version: MaybeVersion, other: MaybeVersion): boolean {
+  if (!version || !other) return false;
+  return version.number === other.number && version.createdAt.getTime() === other.createdAt.getTime();
+}
+
+/** Whether `version` was written before `other`. Items without versions are never older. */
+export function wasWrittenBefore(version: MaybeVersion, other: MaybeVersion): boolean {
+  if (!version || !other) return false;
+  const differenceMs = version.createdAt.getTime() - other.createdAt.getTime();
+  return differenceMs === 0 ? version.number < other.number : differenceMs < 0;
+}
+
+/** Whether Vault served this version right before `time`, provided that it was the current one. */
+export function wasServed({ isDestroyed, deletedAt }: SecretVersion, time: Date): boolean {
+  return !isDestroyed && !(deletedAt && deletedAt < time);
+}
+
+/**
+ * Returns the version that was current right before `time`, from a record of the secret's versions before that
+ * time and one after it. Whatever happened between the two without a recorded time counts as after `time`.
+ */
+export function findVersionAt(
+  time: Date,
+  earlierRecord: readonly SecretVersion[],
+  laterRecord: readonly SecretVersion[],
+): SecretVersion | undefined {
+  const earlier = earlierRecord.findLast(({ createdAt }) => createdAt < time);
+  const later = laterRecord.findLast(({ createdAt }) => createdAt < time);
+  // The later record can end with an older version, if the cluster was restored in between.
+  if (!later || wasWrittenBefore(later, earlier)) return earlier;
+  if (!earlier || !isSameVersion(earlier, later)) return { ...later, isDestroyed: false };
+  return { ...earlier, deletedAt: later.deletedAt ?? earlier.deletedAt };
+}
+
+export function describeVersion({ number, createdAt }: VersionStamp): string {
+  return `version ${number} from ${formatTime(createdAt)}`;
+}

@@ -15,8 +15,16 @@ export const INACCESSIBLE_FILE_CODES = ['storage_denied', 'object_cold', 'storag
 
 /** A manifest without its long parts, because there can be thousands of snapshots. */
 const ManifestSummarySchema = v.object({
-  ...v.omit(ManifestSchema, ['raft_servers', 'recipients', 'canary', 'records', 'engines', 'mounts', 'notes'])
-    .entries,
+  ...v.omit(ManifestSchema, [
+    'raft_servers',
+    'recipients',
+    'canary',
+    'records',
+    'engines',
+    'mounts',
+    'namespaces',
+    'notes',
+  ]).entries,
   raft_nodes: v.array(v.string()),
   raft_addresses: v.array(v.string()),
   /** Whether `restore` or `recover` took the snapshot without a daemon, possibly on a standby's host. */
@@ -85,7 +93,8 @@ export const StoredSnapshotSchema = v.object({
 export type StoredSnapshot = Parsed<typeof StoredSnapshotSchema>;
 
 export function summarizeManifest(manifest: Manifest): ManifestSummary {
-  const { raft_servers, recipients, canary, records, engines, mounts, notes, ...summary } = manifest;
+  const { raft_servers, recipients, canary, records, engines, mounts, namespaces, notes, ...summary } =
+    manifest;
   return {
     ...summary,
     raft_nodes: raft_servers.map(({ id }) => id),

@@ -36,7 +36,7 @@ export class MountReader {
   async read(run: RunCommand, namespace: string): Promise<readonly MountedEngine[]> {
     const response = await this.#readIfAllowed(`${namespace}sys/mounts`, () => run(api.mounts(namespace)));
     const mounts = Object.entries(response?.data ?? {});
-    return mounts.map(([path, { uuid, type }]) => ({ uuid, path: `${namespace}${path}`, type }));
+    return mounts.map(([path, { uuid, type }]) => ({ uuid, path: `${namespace}${path}`, namespace, type }));
   }
 
   async readNamespaces(run: RunCommand, signal: AbortSignal): Promise<readonly MountedEngine[]> {

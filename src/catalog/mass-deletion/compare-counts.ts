@@ -23,6 +23,8 @@ export const MassDeletionSchema = v.object({
   ),
   /** The path of the secrets engine, or its UUID if the path is unknown. */
   mount: Id,
+  /** The namespace with which `mount` begins, if it has one. `recover` needs the two separately. */
+  namespace: v.optional(Id),
   before: Count,
   after: Count,
   /** What `before` and `after` count. Null means storage entries. */
@@ -32,7 +34,10 @@ export const MassDeletionSchema = v.object({
 });
 export type MassDeletion = Parsed<typeof MassDeletionSchema>;
 
-type Counts = Pick<Manifest, 'name' | 'records' | 'engines' | 'mounts'>;
+type Counts = Pick<Manifest, 'name' | 'records' | 'engines' | 'mounts' | 'namespaces'>;
+
+/** How messages and commands name a secrets engine. */
+export type EngineLabel = Pick<MassDeletion, 'mount' | 'namespace'>;
 
 interface Engine {
   readonly uuid: string;
@@ -42,6 +47,8 @@ interface Engine {
    * empty if `sys/mounts` could not be read.
    */
   readonly paths: readonly string[];
+  /** The latest of these paths, with its namespace. */
+  readonly label: EngineLabel | undefined;
 }
 
 /**
@@ -95,7 +102,8 @@ function identifyEngine(uuid: string, latestFirst: readonly Counts[]): Engine {
     if (type === 'other') type = engines?.[uuid]?.type ?? 'other';
     if (mounts[uuid] !== undefined) paths.push(mounts[uuid]);
   }
-  return { uuid, type, paths };
+  const label = latestFirst.map((manifest) => findLabel(manifest, uuid)).find(Boolean);
+  return { uuid, type, paths, label };
 }
 
 /**
@@ -130,7 +138,7 @@ function compareData(engine: Engine, earlier: Counts, current: Counts): MassDele
   if (isSmall && !isDisabled) return undefined;
 
   const unit = type === 'kv-v1' || type === 'kv-v2' ? 'secrets' : 'entries';
-  return { name: earlier.name, mount: labelOf(engine, earlier), before, after, unit };
+  return { name: earlier.name, ...labelOf(engine, earlier), before, after, unit };
 }
 
 /**
@@ -154,8 +162,15 @@ function dataIn(manifest: Counts, uuid: string): number {
  * Returns the name of an engine for messages. It prefers the path that the engine had in the snapshot from
  * before the deletion, because the `recover` command needs that path.
  */
-function labelOf({ uuid, paths }: Engine, pinned: Counts): string {
-  return pinned.mounts[uuid] ?? paths[0] ?? uuid;
+function labelOf({ uuid, label }: Engine, pinned: Counts): EngineLabel {
+  return findLabel(pinned, uuid) ?? label ?? { mount: uuid };
+}
+
+/** Returns undefined if the manifest has no path for this engine. */
+export function findLabel({ mounts, namespaces }: Counts, uuid: string): EngineLabel | undefined {
+  const mount = mounts[uuid];
+  const namespace = namespaces?.[uuid];
+  return mount === undefined ? undefined : { mount, ...(namespace && { namespace }) };
 }
 
 /** Describes each secrets engine once, largest deletion first. */

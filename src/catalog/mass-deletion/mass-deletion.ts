@@ -13,7 +13,7 @@ import {
 import { readManifest, type SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { UNUSABLE_FILE_CODES } from '../../storage/snapshots/signed-files.ts';
 import { continues } from '../breaks.ts';
-import { findMassDeletions, type MassDeletion } from './compare-counts.ts';
+import { type EngineLabel, findLabel, findMassDeletions, type MassDeletion } from './compare-counts.ts';
 
 export interface ComparisonRules {
   readonly now: Date;
@@ -32,7 +32,7 @@ export interface ComparisonRules {
 export interface Comparison {
   readonly deletions: readonly MassDeletion[];
   /** The paths of the secrets engines in the latest snapshot, by UUID. */
-  readonly paths: ReadonlyMap<string, string>;
+  readonly paths: ReadonlyMap<string, EngineLabel | undefined>;
   /** The earlier snapshots with which the latest snapshot was compared. */
   readonly compared: readonly string[];
   /** The earlier snapshots that had to be compared, but were not, because a manifest could not be read. */
@@ -124,7 +124,7 @@ export async function checkForMassDeletion(
   const compared = current ? manifests.slice(1).map(({ name }) => name) : [];
   return {
     deletions: deletions.map((deletion) => ({ ...deletion, found_at: now.toISOString() })),
-    paths: new Map(Object.entries(current?.mounts ?? {})),
+    paths: new Map(current && Object.keys(current.mounts).map((uuid) => [uuid, findLabel(current, uuid)])),
     compared,
     notCompared: [...required].map(({ name }) => name).filter((name) => !compared.includes(name)),
   };

@@ -60,8 +60,9 @@ export function publicIdOf({ cluster, id }: Alert): string {
  * affects many clusters at once. In each group, `ids` and `clusters` have the same order.
  */
 function groupNotices(notices: readonly Notice[]) {
-  const groups = Map.groupBy(notices, ({ kind, topic, destination, code }) =>
-    JSON.stringify([kind, topic, destination, code]),
+  const groups = Map.groupBy(notices, ({ kind, topic, destination, code, key }) =>
+    // The fix for a mass deletion names the snapshots of one cluster, so other clusters cannot share it.
+    JSON.stringify([kind, topic, destination, code, topic === 'mass_deletion' && key]),
   );
   return [...groups.values()].map((group) => {
     const { id: _, cluster: __, key: ___, shared_fix, ...first } = group[0]!;

@@ -1,7 +1,6 @@
 // Finds problems with what is stored at the destinations: missing, damaged or untrusted snapshots, and what
 // the catalog has recorded.
 
-import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
 import { describeSign, hasTooManyBreaks } from '../../catalog/breaks.ts';
 import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
@@ -24,7 +23,8 @@ import {
   adviseForMissing,
   whereToWrite,
 } from './lost-snapshot-advice.ts';
-import { draftProblem, listNames, MAX_LISTED_NAMES, type ProblemDraft, toCause } from './problem.ts';
+import { draftProblem, listNames, type ProblemDraft, toCause } from './problem.ts';
+import { adviseOnRecovery } from './recovery-advice.ts';
 import { hasMassDeletion } from './reporter.ts';
 
 const FIND_WRITER = 'find out who can write there';
@@ -222,17 +222,12 @@ export function checkMassDeletions(state: ClusterState): readonly ProblemDraft[]
     .flatMap(selectRepeatedDeletions)
     .map(({ name }) => timeOfFile(name));
   const since = toTime(Math.max(Math.min(...timesMs), ...repeatsMs));
-  const mounts = [...new Set(deletions.map(({ mount }) => mount))];
-  // Without permission to read `sys/mounts`, only the UUIDs of the secrets engines are known.
-  const arePathsKnown = mounts.every((mount) => /^[^-"][^"]*\/$/.test(mount));
-  const path =
-    arePathsKnown && mounts.length <= MAX_LISTED_NAMES ? mounts.map(toShellWord).join(' ') : 'PATH';
   const texts = describeMassDeletions(deletions);
   const repeat = repeatsMs.length > 0 ? `, with another deletion after ${formatTime(new Date(since))}` : '';
   const fact = `mass deletion in Vault: ${texts.join(', ')}${repeat}`;
   const accept = acceptCommand('mass-deletion', affected, state);
   // Without a snapshot of the recovered secrets, the daemon would not notice if they were deleted again.
-  const recover = advise`run ${cli(`recover ${path}`)}, and then ${cli('snapshot')} on the leader`;
+  const recover = advise`${adviseOnRecovery(deletions, state)}. Then run ${cli('snapshot')} on the leader`;
   const steps = mightBeRestored
     ? advise`if the restore at ${formatTime(new Date(restore.taken_at))} has brought the secrets back,
       run ${accept}. If not, first ${recover}`

@@ -95,7 +95,11 @@ async function compareItem(
   // one request.
   const served = wanted && (await kv.readWithVersion(store, path));
   const item = { path, version: secret?.version };
-  if (served && kv.isSameValue(served.value, wanted.value) && !(await hasOtherSettings(wanted, comparison)))
+  if (
+    served &&
+    kv.isServedAlike(store, served.value, wanted.value) &&
+    !(await hasOtherSettings(wanted, comparison))
+  )
     return { ...item, state: 'same' };
 
   const current = await kv.readLive(store, path);

@@ -25,6 +25,7 @@ import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount } from '../../base/units.ts';
 import { ignoreCodes, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
 import { DENIED_LOOKUP } from '../../vault/errors.ts';
+import { findEngine } from '../../vault/kv.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { type SafetySnapshotRequest, saveCurrentState } from '../restore/safety-snapshot.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
@@ -77,9 +78,19 @@ export async function findScope(
   const engines = [...new Set(requests.filter((_, index) => isEngine[index]).map(({ path }) => path))];
   for (const path of engines) await requireEngineAccess(live, path);
 
-  const items = requests.filter((_, index) => !isEngine[index]);
+  const itemRequests = requests.filter((_, index) => !isEngine[index]);
+  const items = await Promise.all(itemRequests.map((request) => toKeyFolder(live, request)));
   await Promise.all(items.map((request) => checkRequest(request, live)));
   return { items, engines };
+}
+
+/** An enabled transit engine stands for its keys, so the same command works whether or not it was disabled. */
+async function toKeyFolder(live: LiveCluster, request: RecoveryRequest): Promise<RecoveryRequest> {
+  const { path, targetPath } = request;
+  if (!path.endsWith('/') || path !== targetPath) return request;
+  const engine = await ignoreCodes(findEngine(live, path), 'vault_denied');
+  const folder = `${path}keys/`;
+  return engine?.mount === folder ? { ...request, path: folder, targetPath: folder } : request;
 }
 
 /**

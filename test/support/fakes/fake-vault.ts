@@ -87,7 +87,7 @@ export class FakeVault implements Vault {
 
   async readMounts(signal: AbortSignal): Promise<readonly MountedEngine[]> {
     this.#record('readMounts', signal);
-    return [...this.mounts].map(([uuid, path]) => ({ uuid, path, type: 'kv' }));
+    return [...this.mounts].map(([uuid, path]) => ({ uuid, path, namespace: '', type: 'kv' }));
   }
 
   async writeCanary(place: CanaryPath, fields: Fields, signal: AbortSignal): Promise<1 | 2> {

@@ -117,3 +117,11 @@ it('stays short with hundreds of problems', () => {
   expect(text.length).toBeLessThan(20_000);
   expect(text).toContain('280 more alerts: run "vault-snapshotd status"');
 });
+
+it('shows the commands of each cluster with a mass deletion', () => {
+  const firing = ['shop', 'bank'].map((cluster) =>
+    exampleAlert(cluster, { topic: 'mass_deletion', fix: `recover ${cluster}/` }),
+  );
+  const { text } = renderAlertText({ ...ORIGIN, firing, resolved: [] });
+  expect(text.match(/^fix: .*/gm)).toEqual(['fix: recover shop/', 'fix: recover bank/']);
+});

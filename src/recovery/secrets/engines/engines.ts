@@ -12,6 +12,7 @@
 // - `engine-caveats.ts` says how the recovered engine differs from the engine that was disabled.
 
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
+import { SINGLE_ROLE_ADVICE } from '../../../vault/kv.ts';
 import { writeAuditLog } from '../../host-log.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
@@ -43,7 +44,7 @@ export async function mightBeDisabledEngine(
   if (BUILT_IN_PATHS.includes(path))
     throw refuse('is built in', 'to roll it back, run "vault-snapshotd restore"');
 
-  const { name, prefix, isAuthMethod } = parseEnginePath(path);
+  const { name, prefix } = parseEnginePath(path);
   const mounts = await ignoreCodes(readEnabledMounts(live, path), 'vault_denied');
   if (mounts === undefined) return false;
   const mountPaths = Object.keys(mounts).map((mount) => `${prefix}${mount}`);
@@ -62,13 +63,11 @@ export async function mightBeDisabledEngine(
   // this path, because single items can be recovered into it.
   const occupant = mountPaths.find((mountPath) => mountPath.startsWith(path));
   if (occupant && !TYPES_WITHOUT_RAW.includes(mounts[`${name}/`]?.type ?? '')) {
-    const move =
-      `first run "${live.program} ${isAuthMethod ? 'auth' : 'secrets'} move ${occupant} NEW_PATH", ` +
-      'which revokes its leases';
-    throw refuse(
-      occupant === path ? 'is in use' : `is in use by ${occupant}`,
-      `to recover the old one, ${move}`,
-    );
+    // Moving the mount would make room, but it revokes its leases and tokens. Without the keys, nothing here shows
+    // that it is not the very mount that the snapshots have, so the guide compares their UUIDs first.
+    const replaced = `If an earlier ${path} was disabled, see docs/troubleshooting.md#a-new-engine-is-in-the-way`;
+    if (occupant === path) throw refuse('is in use', `${SINGLE_ROLE_ADVICE}. ${replaced}`);
+    throw refuse(`is in use by ${occupant}`, `name each engine, such as ${occupant}. ${replaced}`);
   }
 
   const isInEnabledEngine = mountPaths.some((mountPath) => path.startsWith(mountPath));

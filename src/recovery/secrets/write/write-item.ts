@@ -61,7 +61,7 @@ export async function writeItem(
     const served = await kv.readWithVersion(store, path);
     // Without its metadata, a wrong expiry is no surprise, and the error for the metadata explains more.
     const hasExpiry = metadataError !== undefined || isSameExpiry(served.expiresAt, expiresAt);
-    return kv.isSameValue(served.value, value) && hasExpiry;
+    return kv.isServedAlike(store, served.value, value) && hasExpiry;
   };
   await readBack(path, isServed, signal);
   if (metadataError) throw metadataError;

@@ -152,7 +152,10 @@ describe('recover', () => {
     expect(await recover(fixture, 'pki/')).toMatchObject({
       code: 5,
       problems: [
-        { message: 'pki/: is in use; nothing was written to Vault', fix: expect.stringContaining('move') },
+        {
+          message: 'pki/: is in use; nothing was written to Vault',
+          fix: expect.stringContaining('#a-new-engine-is-in-the-way'),
+        },
       ],
     });
   });

@@ -42,7 +42,8 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
     async status(signal) {
       return { leadership: await this.leadership(signal), facts: await this.describe(signal) };
     },
-    readMounts: async () => [...contents.engines].map(([uuid, { path, type }]) => ({ uuid, path, type })),
+    readMounts: async () =>
+      [...contents.engines].map(([uuid, { path, type }]) => ({ uuid, path, namespace: '', type })),
     readNamespaceMounts: async () => [],
     async readCanary({ path }, signal) {
       await respond(signal);

@@ -63,8 +63,8 @@ export async function mightBeDisabledEngine(
   // this path, because single items can be recovered into it.
   const occupant = mountPaths.find((mountPath) => mountPath.startsWith(path));
   if (occupant && !TYPES_WITHOUT_RAW.includes(mounts[`${name}/`]?.type ?? '')) {
-    // Moving the mount would make room, but it revokes its leases and tokens. Without the keys, nothing here shows
-    // that it is not the very mount that the snapshots have, so the guide compares their UUIDs first.
+    // Moving the mount would make room, but it revokes its leases and tokens. It might be the very mount
+    // that the snapshots have, so the advice leads to a guide that compares their UUIDs first.
     const replaced = `If an earlier ${path} was disabled, see docs/troubleshooting.md#a-new-engine-is-in-the-way`;
     if (occupant === path) throw refuse('is in use', `${SINGLE_ROLE_ADVICE}. ${replaced}`);
     throw refuse(`is in use by ${occupant}`, `name each engine, such as ${occupant}. ${replaced}`);

@@ -66,7 +66,12 @@ describe.each([
   });
 
   it('recovers a secret and creates an emergency kit with auto-unseal', async () => {
-    const { source, keys, sealFile: seal_file, remove } = await startAutoUnsealed(ALLOW_AUDIT_API, { isBare: true });
+    const {
+      source,
+      keys,
+      sealFile: seal_file,
+      remove,
+    } = await startAutoUnsealed(ALLOW_AUDIT_API, { isBare: true });
     onTestFinished(remove);
     await enableDevice(source);
     await mountSecret(source);

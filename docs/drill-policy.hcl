@@ -15,3 +15,8 @@ path "sys/mounts" {
 path "sys/auth" {
   capabilities = ["read"]
 }
+
+# The drill checks that its token works. Vault's "default" policy allows this, too.
+path "auth/token/lookup-self" {
+  capabilities = ["read"]
+}

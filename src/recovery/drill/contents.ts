@@ -78,7 +78,15 @@ export function makeServerCanaryReader(server: RecoveryServer, token: Secret): C
     const tryRead = () => ignoreCodes(readCanary(ask, canary), 'vault_error');
     const timeoutError = () =>
       new SnapshotError('check_failed', `canary ${withCanaryNamespace(canary)}: cannot be read`);
-    return await server.pollUntil(tryRead, KV_READY_TIMEOUT_MS, timeoutError);
+    return await server.pollUntil(tryRead, KV_READY_TIMEOUT_MS, timeoutError).catch((error: unknown) => {
+      if (!hasCode(error, 'vault_denied')) throw error;
+      // The usual advice is for the daemon, which also writes the canary.
+      throw error.reworded({
+        message: `canary ${withCanaryNamespace(canary)}: the role of the drill cannot read it`,
+        advice:
+          'add "read" on the canary to its policy, as in docs/drill-policy.hcl. It applies from the next snapshot',
+      });
+    });
   };
 }
 

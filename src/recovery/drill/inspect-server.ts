@@ -14,10 +14,12 @@ import {
 import type { DrillFindings } from './drill-result.ts';
 import { describeSealedCanary, describeUncheckedNamespace } from './sealed-namespaces.ts';
 
-/** A login with such a role succeeds, and only the requests after it are denied. */
+/** A login from outside of a role's `token_bound_cidrs` can succeed, and only the requests after it are denied. */
 const UNUSABLE_TOKEN_WARNING = {
   message: 'the token of the drill cannot look itself up',
-  fix: 'if its role has "token_bound_cidrs", add 127.0.0.1/32. It applies from the next snapshot',
+  fix:
+    'if its role has "token_bound_cidrs", add 127.0.0.1/32. Otherwise, give it docs/drill-policy.hcl. ' +
+    'It applies from the next snapshot',
 };
 
 interface RestoredServer {

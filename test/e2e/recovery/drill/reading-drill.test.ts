@@ -4,6 +4,8 @@ import { readFile } from 'node:fs/promises';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { createRecoveryFixture, type RecoveryFixture } from '../../../support/fixtures/recovery-fixture.ts';
 import { UNREACHABLE_ADDRESS } from '../../../support/recovery/external-server.ts';
+import { readRepositoryFile } from '../../../support/repository/root.ts';
+import { appRole } from '../../../support/servers/vault/vault-data.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import { type AutoUnsealed, startAutoUnsealed } from '../auto-unsealed.ts';
 
@@ -59,6 +61,31 @@ it('fails if its login fails, and a drill without credentials does not resolve t
     ],
   });
   expect((await run(host, ['list'])).problems).toMatchObject([{ topic: 'drill', message }]);
+});
+
+it('says that its role cannot read the canary, and otherwise only needs the documented policy', async () => {
+  await cluster.source.write('sys/mounts/app', { type: 'kv' });
+  const policy = readRepositoryFile('docs/drill-policy.hcl');
+  const role = await appRole(cluster.source, { policy, settings: { token_no_default_policy: true } });
+  const drill = { ...(await startServerWithKms()), role_id: role.roleId, secret_id: role.secretId };
+  const host = await createRecoveryFixture(cluster.source, {
+    drill,
+    canary: 'app/canary',
+    recovery: undefined,
+  });
+  await host.take();
+
+  const failed = await run(host, ['drill']);
+
+  expect(failed, JSON.stringify(failed)).toMatchObject({
+    code: 77,
+    problems: [
+      {
+        message: 'canary app/canary: the role of the drill cannot read it',
+        fix: expect.stringContaining('docs/drill-policy.hcl'),
+      },
+    ],
+  });
 });
 
 it('says which keys are missing, and leaves the alert of a drill that had them', async () => {

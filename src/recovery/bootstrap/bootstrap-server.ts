@@ -480,8 +480,9 @@ async function awaitActiveNode(run: BootstrapRun): Promise<RecoveryServer> {
 const NOT_ACTIVE_HINT_DELAY_MS = 20_000;
 const NOT_ACTIVE_ADVICE =
   `${CHECK_LOG_ADVICE}. For "failed to setup audit table", create the directory of the audit log, and let the ` +
-  'server write there. For "failed to decode plugin entry", see docs/openbao.md#external-plugins. ' +
-  'With auto-unseal, restart the server afterwards';
+  'server write there. With auto-unseal, restart the server afterwards. ' +
+  'For "was already created by API", remove that "audit" stanza, and restart the server. ' +
+  'For "failed to decode plugin entry", see docs/openbao.md#external-plugins';
 
 /**
  * Waits until `check`, which needs an active node, returns something. A server that cannot load the snapshot's

@@ -67,7 +67,7 @@ const MEANINGS = {
     isRetryable: true,
     advice:
       'check the other nodes. If one is the leader, set "addr" to the local node, not to a load balancer. ' +
-      LOST_QUORUM_ADVICE,
+      'If no node is active, the cluster has lost its quorum: follow the recovery guide',
   },
   vault_denied: {
     exitCode: 77,

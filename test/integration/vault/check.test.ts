@@ -10,6 +10,7 @@ import {
   ok,
   refused,
   SEAL_STATUS,
+  testSecret,
   type VaultResponses,
 } from '../../support/fixtures/vault-client-fixture.ts';
 
@@ -43,7 +44,7 @@ describe('checkVault', () => {
   it.each([
     ['seal and storage', 'unseal Vault', 'sys/seal-status', ok({ ...SEAL_STATUS, sealed: true })],
     ['auth method', 'check the credentials', 'auth/approle/login', refused(400, 'invalid role or secret ID')],
-    ['auth method', 'replace the token', CAPABILITIES, DENIED],
+    ['auth method', 'add a policy to the token', CAPABILITIES, DENIED],
     ['snapshot policy', `path "${SNAPSHOT}" { capabilities = ["read"] }`, CAPABILITIES, ONLY_DENY],
   ])('stops at "%s" and shows the fix: %s', async (failedCheck, advice, path, reply) => {
     const results = await runChecks({ [path]: reply });
@@ -54,6 +55,12 @@ describe('checkVault', () => {
       ]),
     );
     expect(results.at(-1)?.error?.advice).toContain(advice);
+  });
+
+  it('recommends replacing a configured token that is denied', async () => {
+    const results = await runChecks({ [CAPABILITIES]: DENIED }, undefined, { token: testSecret('a-token') });
+    expect(results[2]).toMatchObject({ check: 'auth method', result: 'FAIL' });
+    expect(results[2]?.error?.advice).toContain('replace the token');
   });
 
   it('names the KMS and recommends protecting its key', async () => {

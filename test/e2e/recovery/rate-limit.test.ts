@@ -10,6 +10,7 @@ import {
   secretOf,
 } from '../../support/fixtures/recovery-fixture.ts';
 import { ALLOW_GENERATE_ROOT, UNREACHABLE_ADDRESS } from '../../support/recovery/external-server.ts';
+import { RATE_LIMIT_QUOTA } from '../../support/servers/vault/production.ts';
 import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
 it('recovers more secrets than the quota allows in a second', async () => {
@@ -20,7 +21,7 @@ it('recovers more secrets than the quota allows in a second', async () => {
   const fixture = await createRecoveryFixture(vault);
   await fixture.take();
   for (const path of paths) await vault.request('DELETE', path, undefined, vault.rootToken);
-  await vault.write('sys/quotas/rate-limit/all', { rate: 30 });
+  await vault.write(RATE_LIMIT_QUOTA.path, { rate: 30 });
 
   const output = await fixture.call(['recover', 'app/team/', '--yes', '--json', '--config', fixture.config]);
 
@@ -52,7 +53,7 @@ it('restores if the quota rejects both the safety snapshot and the upload', asyn
 it('checks every mount in a drill, although the restored server has the quota, too', async () => {
   const [vault, emptyServer] = await Promise.all([vaultForTest(), emptyVaultForTest(ALLOW_GENERATE_ROOT)]);
   for (let index = 0; index < 8; index++) await vault.write(`sys/mounts/app-${index}`, { type: 'kv' });
-  await vault.write('sys/quotas/rate-limit/all', { rate: 10 });
+  await vault.write(RATE_LIMIT_QUOTA.path, { rate: 10 });
   const drill = { server: emptyServer.address, probe: [UNREACHABLE_ADDRESS] };
   const fixture = await createRecoveryFixture(vault, { drill });
   await fixture.take();

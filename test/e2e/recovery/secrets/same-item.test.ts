@@ -239,7 +239,10 @@ if (IS_OPENBAO)
       await remove('sys/mounts/team/eu/kv');
 
       await createNamespaces();
-      expect(await recover(fixture, 'team/eu/kv/')).toMatchObject({
+      // The administrator cannot read sys/namespaces, so only root learns that the namespace is back.
+      expect(await recover(fixture, 'team/eu/kv/')).toMatchObject({ code: 5, problems: [{ message, fix }] });
+      const args = ['recover', 'team/eu/kv/', '--json', '--config', fixture.config];
+      expect(await fixture.call(args, { VAULT_TOKEN: node.rootToken })).toMatchObject({
         problems: [{ fix: 'write kv/ --namespace team/eu' }],
       });
       expect(resultsOf(await recover(fixture, 'kv/', '--namespace', 'team/eu'))).toEqual([

@@ -17,7 +17,8 @@ export function formatCommandFor(
 ): string {
   const flagsEnd = argv.includes('--') ? argv.indexOf('--') : argv.length;
   // An item of a folder needs its own target.
-  const nameInFolder = args[0]?.endsWith('/') ? path?.slice(args[0].replace(/^\/+/, '').length) : undefined;
+  const folder = `${args[0]?.replace(/^\/+|\/+$/g, '')}/`;
+  const nameInFolder = path?.startsWith(folder) ? path.slice(folder.length) : undefined;
   const target = flags.to && nameInFolder ? `${flags.to.replace(/\/+$/, '')}/${nameInFolder}` : undefined;
   const replaced = ['--before', '--snapshot', ...(target ? ['--to'] : [])];
   const kept = argv.slice(0, flagsEnd).filter((word, index) => {

@@ -17,7 +17,7 @@ import { requireSameKind } from './check-request.ts';
 import type { Caveat, Difference, ItemPaths } from './difference.ts';
 import { existsForOperator, type LiveCluster, withNamespace } from './live-cluster.ts';
 import type { SnapshotSecrets } from './read-secrets.ts';
-import { isSameVersion } from './search/versions.ts';
+import { describeVersion, findExpiry, isSameVersion, wasWrittenBefore } from './search/versions.ts';
 import { compareTransitKey, parseKeyBackup } from './transit-key.ts';
 import { findNamespaceMismatch } from './write/namespaces.ts';
 import { planUndelete } from './write/undelete.ts';
@@ -115,7 +115,9 @@ async function compareItem(
   if (refusal) return { ...item, state: refusal };
 
   const write = () => writeItem(live, store, wanted, current);
-  const caveats = isNamed ? describeReplacedSettings(wanted, current) : [];
+  const caveats = isNamed
+    ? [...describeReplacedSettings(wanted, current), ...describeBuriedVersion(path, secret, current)]
+    : [];
   const writable = { ...item, write, caveats, liveVersion };
   if (current.value) return { ...writable, state: 'changed' };
   if (current.isDeleted) return { ...writable, state: 'deleted' };
@@ -131,15 +133,12 @@ function toWantedItem(
 ): WantedItem | undefined {
   const value = parseValue(path, secret, store);
   if (value === undefined) return undefined;
-  const { kind, settings, version } = secret;
+  const { kind, settings } = secret;
   if (kind === 'policy') {
     const expiresAt = typeof settings.expiration === 'string' ? new Date(settings.expiration) : undefined;
     return { path, value: { ...value, ...settings }, settings: {}, expiresAt };
   }
-  // An earlier deletion time can also mean that someone has deleted the version, which a recovery undoes.
-  const { deletedAt, isSetToExpire } = version ?? {};
-  const isExpiry = isSetToExpire || (deletedAt !== undefined && deletedAt > takenAt);
-  return { path, value, settings, expiresAt: isExpiry ? deletedAt : undefined };
+  return { path, value, settings, expiresAt: findExpiry(secret, takenAt) };
 }
 
 /** In a folder, this only checks the secrets that had settings, because it takes another request. */
@@ -174,6 +173,17 @@ async function findLostSettings(
       'set that to 0s until the secret is recovered, or use --to with a path in another engine',
     );
   return undefined;
+}
+
+function describeBuriedVersion(
+  path: string,
+  { version }: StoredSecret,
+  current: kv.LiveValue,
+): readonly Caveat[] {
+  const latest = current.versions.at(-1);
+  if (!current.isDeleted || !latest || !wasWrittenBefore(version, latest)) return [];
+  const message = `has the newer ${describeVersion(latest)}, which stays deleted`;
+  return [{ subject: path, message, fix: 'if you want that version, recover this path without a time' }];
 }
 
 function describeReplacedSettings({ path, settings }: WantedItem, current: kv.LiveValue): readonly Caveat[] {

@@ -89,7 +89,7 @@ async function readVaultState(
   return { time: recovery.host.clock.now(), items, engineUuid: history.findEngineUuid(fullPath) };
 }
 
-/** Returns those items of a snapshot that Vault still has. An item with another value loses its fingerprint. */
+/** Returns those items of a snapshot that Vault still has. */
 async function readUnversionedItems(
   { recovery, live }: SearchContext,
   path: string,
@@ -100,7 +100,8 @@ async function readUnversionedItems(
     const fullPath = withNamespace(live, itemPath);
     const isError = state instanceof SnapshotError;
     const isOtherKey = isError && state.code === 'refused' && items.get(fullPath)?.kind === 'transit key';
-    if (state === 'changed' || isOtherKey) items.set(fullPath, { versions: [] });
+    if (state === 'changed' || isOtherKey)
+      items.set(fullPath, { versions: [], fingerprint: 'another value' });
     else if (state === 'missing' || state === 'expired') items.delete(fullPath);
     else if (isError) recovery.print(`skipped ${state.message}`);
   }
@@ -111,7 +112,9 @@ async function readUnversionedItems(
 function compareStates(wantedPath: string, older: State, newer: State): readonly Change[] {
   const paths = [...new Set([...older.items.keys(), ...newer.items.keys()])].sort();
   const events = paths.flatMap((path) => listEvents(path, older, newer));
-  const groups = wantedPath.endsWith('/') ? groupByKind(events) : events.map((event) => [event]);
+  const groups = wantedPath.endsWith('/')
+    ? [...Map.groupBy(events, ({ kind }) => kind).values()]
+    : events.map((event) => [event]);
   const changes = groups.map((group) => toChange(wantedPath, group, older, newer));
   return changes.sort((a, b) => b.before.getTime() - a.before.getTime());
 }
@@ -157,13 +160,6 @@ function hasOtherValue(older: Item, newer: Item): boolean {
     kind === 'transit key' && value ? parseKeyBackup(value.reveal()) : undefined,
   );
   return !olderKey || !newerKey || findKeyLoss(olderKey, newerKey) !== undefined;
-}
-
-/** A secret that was overwritten and then deleted only counts as deleted. */
-function groupByKind(events: readonly ItemEvent[]): readonly (readonly ItemEvent[])[] {
-  const deleted = events.filter(({ kind }) => kind === 'deleted');
-  const deletedPaths = new Set(deleted.map(({ path }) => path));
-  return [deleted, events.filter(({ path }) => !deletedPaths.has(path))].filter((group) => group.length > 0);
 }
 
 function toChange(wantedPath: string, events: readonly ItemEvent[], older: State, newer: State): Change {

@@ -8,6 +8,7 @@ import { SnapshotError } from '../../../errors.ts';
 import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
 import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
 import * as kv from '../../../vault/kv.ts';
+import type { TimelineGap } from '../../select/decide.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Difference, ItemPaths } from '../difference.ts';
 import { withNamespace } from '../live-cluster.ts';
@@ -15,7 +16,15 @@ import { listItems } from './canary-paths.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
 import { explainNotFound, planFromSnapshot } from './last-value.ts';
 import { planFromVault, readVaultVersions } from './vault-versions.ts';
-import { describeVersion, findVersionAt, isSameVersion, wasServed, wasWrittenBefore } from './versions.ts';
+import {
+  describeVersion,
+  findExpiry,
+  findVersionAt,
+  isSameVersion,
+  mightBeTrimmed,
+  wasServed,
+  wasWrittenBefore,
+} from './versions.ts';
 
 export interface ChosenState {
   /** The time in `--before`. It is undefined for a snapshot. */
@@ -26,11 +35,13 @@ export interface ChosenState {
   readonly later?: DecryptedSnapshot | 'Vault' | undefined;
 }
 
-export interface ServedItem {
+interface ServedItem {
   readonly fullPath: string;
   readonly version: SecretVersion | undefined;
   /** This is undefined if neither snapshot has the value of that version. */
   readonly stored: { readonly secret: StoredSecret; readonly source: DecryptedSnapshot } | undefined;
+  /** This is set if a version that nothing has recorded could have been current instead. */
+  readonly doubt?: TimelineGap;
 }
 
 /** Returns the items at this path that Vault served in the chosen state. */
@@ -47,10 +58,13 @@ export function listServed(
   for (const fullPath of new Set([...earlierItems.keys(), ...laterItems.keys()])) {
     const secret = earlierItems.get(fullPath);
     const versions = secret?.versions ?? [];
-    const version = before
-      ? findVersionAt(before, versions, laterItems.get(fullPath)?.versions ?? [])
-      : versions.at(-1);
+    const laterVersions = laterItems.get(fullPath)?.versions ?? [];
+    const version = before ? findVersionAt(before, versions, laterVersions) : versions.at(-1);
     if (version ? !wasServed(version, before ?? earlier!.takenAt) : !secret?.value) continue;
+    if (before && version && mightBeTrimmed(before, version, laterVersions)) {
+      served.push({ fullPath, version, stored: undefined, doubt: describeTrimmed(fullPath, version) });
+      continue;
+    }
     const stored =
       secret && (!version || isSameVersion(secret.version, version))
         ? { secret, source: earlier! }
@@ -58,6 +72,12 @@ export function listServed(
     served.push({ fullPath, version, stored });
   }
   return served;
+}
+
+function describeTrimmed(fullPath: string, version: SecretVersion): TimelineGap {
+  const fact = `${fullPath} had versions after ${describeVersion(version)}, but max_versions has removed them`;
+  const advice = 'check that the older value still works';
+  return { kind: 'newer state', error: new SnapshotError('refused', fact, { advice }) };
 }
 
 function findInLaterSnapshot(
@@ -68,9 +88,8 @@ function findInLaterSnapshot(
   const secret = source?.secrets.get(fullPath);
   if (!source || !secret?.version || !isSameVersion(secret.version, wanted)) return undefined;
   // A deletion after the chosen time must not look like an expiry.
-  const { deletedAt, isSetToExpire } = secret.version;
-  const isDeleted = !isSetToExpire && deletedAt !== undefined && deletedAt <= source.takenAt;
-  const version = isDeleted ? { ...secret.version, deletedAt: undefined } : secret.version;
+  const expiry = findExpiry(secret, source.takenAt);
+  const version = { ...secret.version, deletedAt: expiry, isSetToExpire: expiry !== undefined };
   return { secret: { ...secret, version }, source };
 }
 
@@ -136,23 +155,26 @@ async function planUnstored(
   items: readonly ServedItem[],
 ): Promise<readonly Difference[]> {
   const { live } = context;
-  const plan = async ({ fullPath, version }: ServedItem): Promise<Difference> => {
+  const plan = async ({ fullPath, version, doubt }: ServedItem): Promise<Difference> => {
     const name = fullPath.slice(withNamespace(live, request.path).length);
     const item = { path: `${request.path}${name}`, targetPath: `${request.targetPath}${name}` };
     const path = item.targetPath;
-    const fromVault = await planFromVault(live, item, version!);
+    const fromVault = !doubt && (await planFromVault(live, item, version!));
     if (fromVault) return fromVault;
 
-    const lost = `its ${describeVersion(version!)} is in no snapshot, and no longer in Vault`;
+    const lost =
+      doubt?.error.message ?? `its ${describeVersion(version!)} is in no snapshot, and no longer in Vault`;
     const advice = `to list the other versions, run: vault-snapshotd recover ${toShellWord(item.path)} --versions`;
-    if (name && (await kv.read(await kv.requireEngine(live, path), path)))
+    const isInFolder = request.path.endsWith('/');
+    if (isInFolder && (await kv.read(await kv.requireEngine(live, path), path)))
       return {
         path,
         state: 'changed',
         caveats: [{ subject: path, message: `overwritten: ${lost}`, fix: advice }],
       };
     const older =
-      earlier?.secrets.get(fullPath)?.value && (await planFromSnapshot(context, item, earlier, version));
+      earlier?.secrets.get(fullPath)?.value &&
+      (await planFromSnapshot(context, item, earlier, version, () => (doubt ? [doubt] : [])));
     if (older && older.state !== 'same') return older;
     return { path, state: new SnapshotError('not_found', lost, { subject: path, advice }) };
   };

@@ -28,10 +28,10 @@ export async function planDisabledEngine(
   const served = listServed(context, isSameEngine ? state : { ...state, later: undefined }, fullPath);
   const secrets = new Map<string, StoredSecret>();
   const gaps: TimelineGap[] = [];
-  for (const { fullPath: itemPath, version, stored } of served) {
+  for (const { fullPath: itemPath, version, stored, doubt } of served) {
     const secret = stored?.secret ?? earlier.secrets.get(itemPath);
     if (secret?.value || secret?.isValueLost) secrets.set(itemPath, secret);
-    gaps.push(...describeLostVersion(itemPath, secret?.version, version));
+    gaps.push(...describeLostVersion(itemPath, secret?.version, version), ...(doubt ? [doubt] : []));
   }
 
   const { snapshot, reader, takenAt } = earlier;

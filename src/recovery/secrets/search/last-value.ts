@@ -10,7 +10,7 @@ import { withNamespace } from '../live-cluster.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
 import { describeVersion, isSameVersion, wasWrittenBefore } from './versions.ts';
 
-export interface LastValue {
+interface LastValue {
   /** The snapshot with the last version, or failing that, with the most recent one. */
   readonly source: DecryptedSnapshot | undefined;
   /** The last version that a snapshot or Vault knows of. It is undefined unless the item has versions. */

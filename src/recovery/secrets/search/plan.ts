@@ -18,10 +18,10 @@ import type { Snapshot } from '../../select/read-snapshot.ts';
 import { readTimelineSince } from '../../select/read-timeline.ts';
 import { TimelineWalk, type WalkRequest } from '../../select/timeline-walk.ts';
 import { forgottenSlashError } from '../check-request.ts';
-import type { Difference, RecoveryRequest } from '../difference.ts';
+import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import { existsForOperator, type LiveCluster } from '../live-cluster.ts';
 import { type Change, listVersionChanges, readChanges } from './changes.ts';
-import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
+import type { SearchContext } from './history-reader.ts';
 import { explainNotFound } from './last-value.ts';
 import { openSearch, searchSnapshots } from './search.ts';
 import type { SourceCheck } from './source-check.ts';
@@ -79,6 +79,7 @@ async function planVersionAt({ recovery, live }: Planner, request: RecoveryReque
   if (!version || (version.deletedAt && version.deletedAt < before)) return undefined;
   // After a restore, Vault no longer knows the versions that it had at that time.
   const timeline = await ignoreFailure(readTimelineSince(recovery, before), recovery.signal);
+  if (!timeline) recovery.print('cannot list the snapshots, so a restore since that time would go unnoticed');
   if (timeline?.entries.some(({ safetySnapshot }) => safetySnapshot)) return undefined;
   return await planFromVault(live, request, version);
 }
@@ -155,7 +156,7 @@ async function planChoice(
       if (step.done && changes.length === 0)
         return [
           step.value
-            ? await describeNoChange(context, first, targetPath)
+            ? await describeNoChange(context, targetPath)
             : await explainNotFound(context, targetPath),
         ];
       const added = step.done ? [] : step.value.filter(isNew);
@@ -201,17 +202,16 @@ function describeChoices(
   return { path: targetPath, state: 'needs a choice', caveats: [...choices, older] };
 }
 
-/** Only a snapshot that might be newer makes the command fail, not an old one that is unreadable. */
-async function describeNoChange(
-  { recovery, sources }: SearchContext,
-  { snapshot }: DecryptedSnapshot,
-  path: string,
-): Promise<Difference> {
-  const [newer] = await sources.walk.findGaps(recovery, snapshot);
-  const { error } = newer ?? (await sources.walk.findGaps(recovery))[0] ?? {};
+async function describeNoChange({ recovery, sources }: SearchContext, path: string): Promise<Difference> {
+  const [gap] = await sources.walk.findGaps(recovery);
   const fact = 'nothing was deleted or overwritten, compared with these snapshots';
-  const caveat = error
-    ? { message: `${fact}, but the search is incomplete: ${error.message}`, fix: error.advice }
-    : { message: fact, fix: 'to see what they have, add --versions' };
-  return { path, state: 'same', caveats: [{ subject: path, ...caveat, ...(newer && { code: 'refused' }) }] };
+  const caveat: Caveat = gap
+    ? {
+        subject: path,
+        code: 'refused',
+        message: `${fact}, but the search is incomplete: ${gap.error.message}`,
+        fix: gap.error.advice,
+      }
+    : { subject: path, message: fact, fix: 'to see what they have, add --versions' };
+  return { path, state: 'same', caveats: [caveat] };
 }

@@ -3,6 +3,7 @@
 
 import { formatTime } from '../../../base/units.ts';
 import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
+import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
 import type { VersionStamp } from '../../../vault/kv.ts';
 
 type MaybeVersion = VersionStamp | undefined;
@@ -39,6 +40,27 @@ export function findVersionAt(
   if (!later || wasWrittenBefore(later, earlier)) return earlier;
   if (!earlier || !isSameVersion(earlier, later)) return { ...later, isDestroyed: false };
   return { ...earlier, deletedAt: later.deletedAt ?? earlier.deletedAt };
+}
+
+/**
+ * Whether versions between the two records are unknown, because `max_versions` has removed them. One of them could
+ * have been current at `time`.
+ */
+export function mightBeTrimmed(
+  time: Date,
+  earlier: VersionStamp,
+  [oldest]: readonly SecretVersion[],
+): boolean {
+  return oldest !== undefined && oldest.createdAt >= time && oldest.number > earlier.number + 1;
+}
+
+/** Returns when the version with the value of this secret expires, according to a snapshot from `takenAt`. */
+export function findExpiry({ version, settings }: StoredSecret, takenAt: Date): Date | undefined {
+  if (!version?.deletedAt) return undefined;
+  if (version.isSetToExpire || version.deletedAt > takenAt) return version.deletedAt;
+  // Someone has deleted the version, which has overwritten any time of expiry.
+  const lifetimeMs = Number(settings.delete_version_after ?? 0) * 1000;
+  return lifetimeMs > 0 ? new Date(version.createdAt.getTime() + lifetimeMs) : undefined;
 }
 
 export function describeVersion({ number, createdAt }: VersionStamp): string {

@@ -5,7 +5,7 @@ import * as v from 'valibot';
 import { DateString, type Parsed } from '../base/schema.ts';
 import { HOUR_MS } from '../base/units.ts';
 import { hasCode, SnapshotError } from '../errors.ts';
-import { isSavedByRecovery, type Manifest, ManifestSchema } from './manifest.ts';
+import { type Manifest, ManifestSchema } from './manifest.ts';
 
 /**
  * The errors for a file that a destination lists, but refuses to send. They must not fail the whole listing,
@@ -19,8 +19,6 @@ const ManifestSummarySchema = v.object({
     .entries,
   raft_nodes: v.array(v.string()),
   raft_addresses: v.array(v.string()),
-  /** Whether `restore` or `recover` took the snapshot without a daemon, possibly on a standby's host. */
-  is_saved_by_recovery: v.optional(v.literal(true)),
 });
 export type ManifestSummary = Parsed<typeof ManifestSummarySchema>;
 
@@ -90,7 +88,6 @@ export function summarizeManifest(manifest: Manifest): ManifestSummary {
     ...summary,
     raft_nodes: raft_servers.map(({ id }) => id),
     raft_addresses: raft_servers.flatMap(({ address }) => address ?? []),
-    ...(isSavedByRecovery(manifest) && { is_saved_by_recovery: true }),
   };
 }
 

@@ -9,7 +9,7 @@
 //   with the help of `../live-canary.ts`. `candidates.ts` describes the copies that a recovery can try.
 // - `timeline-walk.ts` goes back through the timeline, and `read-snapshot.ts` downloads and verifies a copy.
 // - `decide.ts` says whether to use a snapshot, to ask, or to refuse.
-// - `unseen-leader.ts` detects that another node might have snapshots on its own disk.
+// - `other-nodes.ts` says whether another node might have snapshots on its own disk.
 // - `warning-signs.ts` detects a snapshot that might be forged, and `clone-check.ts` one from a clone.
 // - `deletion-warning.ts` detects that the latest snapshot is from after a mass deletion.
 // - `missing-copies.ts` selects the snapshots that the `copy` command copies to a destination.

@@ -34,8 +34,6 @@ export type GapKind =
   | 'other cluster'
   /** Another node or destination has, or might have, a newer snapshot. */
   | 'elsewhere'
-  /** The latest snapshot of a lost cluster is old, but there is no place where a newer one could be. */
-  | 'overdue'
   /** A safety snapshot, a later snapshot or Vault itself shows a newer state of the wanted data. */
   | 'newer state';
 
@@ -58,7 +56,9 @@ export type Decision =
 export function decide(gaps: readonly TimelineGap[], circumstances: Circumstances): Decision {
   const { purpose, isNamed, canAsk } = circumstances;
   if (isNamed || purpose === 'inspect' || purpose === 'dry run') return { action: 'use' };
-  const gap = gaps.filter(mightHideData).find(({ kind }) => needsChoice(kind, circumstances));
+  const gap = gaps
+    .filter(mightHideData)
+    .find(({ kind }) => kind !== 'damaged' || purpose !== 'pod bootstrap');
   if (gap === undefined) return { action: 'use' };
   return { action: canAsk ? 'ask' : 'refuse', gap };
 }
@@ -66,11 +66,4 @@ export function decide(gaps: readonly TimelineGap[], circumstances: Circumstance
 /** Another cluster's snapshot is worth a message, but has none of this cluster's data. */
 export function mightHideData({ kind }: TimelineGap): boolean {
   return kind !== 'other cluster';
-}
-
-function needsChoice(kind: GapKind, { purpose, canAsk }: Circumstances): boolean {
-  // While a cluster is down, its latest snapshot gets old anyway. But a person might notice a wrong bucket.
-  if (kind === 'overdue') return canAsk;
-  if (kind === 'damaged') return purpose !== 'pod bootstrap';
-  return true;
 }

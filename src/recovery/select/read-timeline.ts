@@ -2,20 +2,18 @@
 
 import { baseName } from '../../base/object-key.ts';
 import { pause } from '../../base/time/clock.ts';
-import { intervalMs } from '../../base/time/schedule.ts';
-import { formatDuration, formatTime } from '../../base/units.ts';
+import { formatTime } from '../../base/units.ts';
 import { type Catalog, findExemptFromExpiry } from '../../catalog/catalog.ts';
 import { readCatalog } from '../../catalog/catalog-file.ts';
 import { type Listing, type ListOptions, listSnapshots, MAX_SNAPSHOTS } from '../../catalog/listing.ts';
 import type { Destination } from '../../cluster/cluster.ts';
-import { graceMs } from '../../cluster/due.ts';
 import { formatMessage, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import { snapshotNameOf, takenAt } from '../../snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
 import { readAnnouncedSnapshot } from '../live-canary.ts';
 import type { Recovery } from '../recovery.ts';
 import { findNamed, openArchiveFile, type SnapshotSelector } from './candidates.ts';
-import { mightHideData, type TimelineGap } from './decide.ts';
+import type { TimelineGap } from './decide.ts';
 import {
   describeCopies,
   mergeCopies,
@@ -107,10 +105,6 @@ async function listTimeline(recovery: Recovery, before: Date | undefined, limit:
     ({ destination, snapshots }) => !destination.storage.definition.isLocal && snapshots.length > 0,
   );
   const seesAllSnapshots = shared.length === loaded.destinations.length;
-  // Without the daemon's record in Vault, only the schedule can suggest that there is a newer snapshot.
-  const overdue = before || announced ? undefined : findOverdue(recovery, entries, now);
-  if (overdue)
-    blindSpots.push({ kind: seesAllSnapshots && !recovery.live ? 'overdue' : 'elsewhere', error: overdue });
 
   const listed = histories.flatMap(({ destination, snapshots }) =>
     snapshots.map((snapshot) => ({ ...snapshot, destinationName: destination.storage.name })),
@@ -262,29 +256,4 @@ function describeAnnounced(
     advice,
   });
   return { takenAt: time, candidates: [], gaps: [{ kind: 'elsewhere', error }] };
-}
-
-function findOverdue(
-  recovery: Recovery,
-  entries: readonly TimelineEntry[],
-  now: Date,
-): SnapshotError | undefined {
-  const latest = entries.find(({ gaps }) => gaps.every(mightHideData))?.takenAt;
-  if (!latest || latest <= UNKNOWN_TIME || isOnSchedule(recovery, latest, now)) return undefined;
-  const age = formatDuration(now.getTime() - latest.getTime());
-  const fact = `the latest snapshot here is ${age} old, but another node or destination might have a newer one`;
-  return new SnapshotError('refused', fact, {
-    advice: 'run this on the most recent leader, with all its destinations',
-  });
-}
-
-/**
- * Whether a snapshot from `takenAt` can still be the latest snapshot at the time `end`. That is the case if
- * no destination's schedule expects another snapshot by then.
- */
-export function isOnSchedule({ destinations }: Recovery, takenAt: Date, end: Date): boolean {
-  const maxAgesMs = destinations.map(
-    ({ rule }) => intervalMs(rule, takenAt) + graceMs(rule, takenAt.toISOString()),
-  );
-  return end.getTime() - takenAt.getTime() <= Math.min(...maxAgesMs);
 }

@@ -4,10 +4,10 @@ import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
 import type { Candidate, SnapshotSelector } from './candidates.ts';
 import { decide, mightHideData, type Purpose, type TimelineGap } from './decide.ts';
+import { findOverdue, OtherNodes } from './other-nodes.ts';
 import { explainFault, type Snapshot } from './read-snapshot.ts';
 import { readTimeline } from './read-timeline.ts';
 import { listClusterIds, type Timeline, type TimelineEntry } from './timeline.ts';
-import { findUnseenLeader } from './unseen-leader.ts';
 
 /** Which snapshot a command wants, and what for. */
 export interface WalkRequest extends SnapshotSelector {
@@ -38,9 +38,9 @@ export class TimelineWalk {
   readonly #scope: WalkScope;
   #timeline: Timeline;
   readonly #skipped = new Map<TimelineEntry, readonly TimelineGap[]>();
-  /** The operator's answers by objection, so that no question is asked twice. */
+  /** The operator's answers by the message of a gap, so that no gap leads to a second question. */
   readonly #answers = new Map<string, boolean>();
-  readonly #unseenLeaders = new Map<number, TimelineGap | undefined>();
+  readonly #otherNodes = new OtherNodes();
 
   private constructor(request: WalkRequest, scope: WalkScope, timeline: Timeline) {
     this.request = request;
@@ -158,17 +158,13 @@ export class TimelineWalk {
 
   /** Returns where there might be data that is newer than this snapshot, or without one, any data not seen yet. */
   async findGaps(recovery: Recovery, snapshot?: Snapshot): Promise<readonly TimelineGap[]> {
-    if (this.request.snapshot) return [];
-    const sinceMs = snapshot?.takenAt.getTime() ?? 0;
-    if (!this.#unseenLeaders.has(sinceMs)) {
-      const error = await findUnseenLeader(recovery, this.#timeline, new Date(sinceMs), this.request.before);
-      this.#unseenLeaders.set(sinceMs, error && { kind: 'elsewhere', error });
-    }
-    const gaps = [
-      ...this.listSkipped(snapshot),
-      ...this.#timeline.blindSpots,
-      this.#unseenLeaders.get(sinceMs),
-    ];
+    const { snapshot: name, purpose, before } = this.request;
+    if (name) return [];
+    const elsewhere =
+      purpose === 'pod bootstrap'
+        ? findOverdue(recovery, this.#timeline, before)
+        : await this.#otherNodes.findGap(recovery, this.#timeline, snapshot);
+    const gaps = [...this.listSkipped(snapshot), ...this.#timeline.blindSpots, elsewhere];
     return gaps.filter((gap) => gap !== undefined).filter(mightHideData);
   }
 
@@ -196,13 +192,15 @@ export class TimelineWalk {
 
     // The suggested command overrides all gaps, so show them all.
     if (decision.action === 'refuse' && warnings.length > 1) for (const warning of warnings) print(warning);
-    const objection = warnings.join('\n');
-    if (decision.action === 'ask' && !this.#answers.has(objection)) {
+    const answers = () => gaps.map(({ error }) => this.#answers.get(error.message));
+    if (decision.action === 'ask' && answers().includes(undefined) && !answers().includes(false)) {
       for (const warning of warnings) print(warning);
       print(`fix: ${adviseOnGap(decision.gap)}. Or use the snapshot from ${formatTime(takenAt)}`);
-      this.#answers.set(objection, await confirm!(`Use ${name} anyway?`));
+      const isAccepted = await confirm!(`Use ${name} anyway?`);
+      for (const { error } of gaps)
+        this.#answers.set(error.message, this.#answers.get(error.message) ?? isAccepted);
     }
-    if (this.#answers.get(objection)) return undefined;
+    if (answers().every(Boolean)) return undefined;
     const command = recovery.formatCommand(name, item?.path);
     const advice = `${adviseOnGap(decision.gap)}. To use the snapshot from ${formatTime(takenAt)} anyway, run: ${command}`;
     return new SnapshotError('refused', describe(decision.gap), { advice });

@@ -1,0 +1,247 @@
+// Tests that `recover` without a time shows what has changed, and lets the operator choose.
+
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
+import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
+import { createEngineFixture, printedCommands } from './engine-fixture.ts';
+
+let node: VaultNode;
+
+beforeAll(async () => {
+  node = await startVault();
+});
+
+afterAll(() => node && removeVault(node));
+
+describe('a folder', () => {
+  /** Purges `former` on purpose, and loses `db` and `api` after the next snapshot. */
+  async function loseTwoSecrets(way: 'purge' | 'softDelete' | 'destroy' = 'purge') {
+    const fixture = await createEngineFixture(node);
+    for (const name of ['former', 'db', 'api']) await fixture.put(name, name);
+    await fixture.host.take();
+    await fixture.purge('former');
+    await fixture.host.take();
+    for (const name of ['db', 'api']) await fixture[way](name, 1);
+    return fixture;
+  }
+
+  it.each([
+    'purge',
+    'softDelete',
+    'destroy',
+  ] as const)('gets back what the chosen change has removed, with one round of keys: %s', async (way) => {
+    const { mount, served, recoverInTerminal } = await loseTwoSecrets(way);
+
+    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['1', 'y']);
+
+    expect(await served('former', 'db', 'api'), stderr).toEqual([undefined, 'db', 'api']);
+    expect([code, questions]).toEqual([0, ['key', 'change', 'write']]);
+    expect(stderr).toMatch(/^ *1\b.*\d\d:\d\d.* 2 (secrets )?deleted/m);
+  });
+
+  it('shows older changes on request, without asking for the keys again', async () => {
+    const { mount, served, recoverInTerminal } = await loseTwoSecrets();
+
+    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['o', '2', 'y']);
+
+    expect([code, questions], stderr).toEqual([0, ['key', 'change', 'change', 'write']]);
+    expect(stderr.slice(0, stderr.indexOf('which change?'))).not.toMatch(/1 (secret )?deleted/);
+    expect(await served('former', 'db', 'api')).toEqual(['former', 'db', 'api']);
+  });
+
+  it.each([
+    [['']],
+    [['y']],
+    [['7']],
+    [['1', 'n']],
+  ])('stays as it is after the answers %j', async (answers) => {
+    const { mount, served, recoverInTerminal } = await loseTwoSecrets();
+
+    const { code } = await recoverInTerminal([`${mount}/`], answers);
+
+    expect([code, await served('db', 'api')]).toEqual([5, [undefined, undefined]]);
+  });
+
+  it('stays as it is with --yes, and the printed command recovers the latest change', async () => {
+    const { mount, served, recover, runPrinted } = await loseTwoSecrets('destroy');
+
+    const refused = await recover(`${mount}/`);
+
+    expect(await served('former', 'db', 'api')).toEqual([undefined, undefined, undefined]);
+    expect(refused).toMatchObject({ code: 5, problems: [{ code: 'refused' }] });
+    expect((await runPrinted(printedCommands(refused)[0])).code).toBe(0);
+    expect(await served('former', 'db', 'api')).toEqual([undefined, 'db', 'api']);
+  });
+
+  it('is not chosen for the operator with --yes, even in a terminal', async () => {
+    const { mount, served, recoverInTerminal } = await loseTwoSecrets();
+
+    const { code, questions } = await recoverInTerminal([`${mount}/`, '--yes'], ['1']);
+
+    expect([code, questions, await served('db')]).toEqual([5, ['key'], [undefined]]);
+  });
+
+  it('is searched back to its latest change', async () => {
+    const { mount, host, served, recoverInTerminal } = await loseTwoSecrets();
+    for (let count = 0; count < 3; count++) await host.take();
+
+    await recoverInTerminal([`${mount}/`], ['1', 'y']);
+
+    expect(await served('former', 'db', 'api')).toEqual([undefined, 'db', 'api']);
+  });
+
+  it('needs no choice if it has never changed', async () => {
+    const { mount, host, put, recover } = await createEngineFixture(node);
+    await put('db', 'value');
+    await host.take();
+    await put('added', 'value');
+    expect(await recover(`${mount}/`)).toMatchObject({ code: 0, rows: [], problems: [] });
+  });
+
+  it('shows the secrets of an engine that was enabled again and refilled as overwritten', async () => {
+    const { mount, host, send, enable, put, served, recover, runPrinted } = await createEngineFixture(node);
+    for (const name of ['api', 'db']) await put(name, 'old');
+    await host.take();
+    await send('DELETE', `sys/mounts/${mount}`);
+    await enable();
+    for (const name of ['api', 'db']) await put(name, 'new');
+    await host.take();
+
+    const refused = await recover(`${mount}/`);
+
+    expect(refused).toMatchObject({
+      code: 5,
+      problems: [{ message: expect.stringMatching(/2 .*overwritten/) }],
+    });
+    const listed = await runPrinted(printedCommands(refused)[0]);
+    expect(await served('api', 'db')).toEqual(['new', 'new']);
+    for (const command of printedCommands(listed)) await runPrinted(command);
+    expect(await served('api', 'db')).toEqual(['old', 'old']);
+  });
+
+  it('without its slash is reported before the keys, if Vault still has it', async () => {
+    const { mount, host, put, purge, recoverInTerminal } = await createEngineFixture(node);
+    for (const name of ['team/db', 'team/api']) await put(name, 'value');
+    await host.take();
+    await purge('team/db');
+
+    expect(await recoverInTerminal([`${mount}/team`], [])).toMatchObject({
+      code: 2,
+      questions: [],
+      problems: [{ fix: expect.stringContaining(`${mount}/team/`) }],
+    });
+  });
+
+  it('without its slash is recovered with one round of keys, if only a snapshot has it', async () => {
+    const { mount, host, put, purge, served, recoverInTerminal } = await createEngineFixture(node);
+    await put('team/db', 'value');
+    await host.take();
+    await purge('team/db');
+
+    const { questions } = await recoverInTerminal([`${mount}/team`], ['1', 'y']);
+
+    expect([questions, await served('team/db')]).toEqual([['key', 'change', 'write'], ['value']]);
+  });
+});
+
+describe('an overwritten secret', () => {
+  it('gets the chosen version back from Vault, without keys or snapshots', async () => {
+    const { mount, put, served, recoverInTerminal } = await createEngineFixture(node);
+    for (const value of ['first', 'second', 'third']) await put('db', value);
+
+    const { code, questions, stderr } = await recoverInTerminal([`${mount}/db`], ['2', 'y']);
+
+    expect([code, questions, await served('db')], stderr).toEqual([0, ['change', 'write'], ['first']]);
+    expect(stderr).toMatch(/^ *1\b.*version 3.*\n *2\b.*version 2/m);
+  });
+
+  it('stays as it is with --yes, and each printed command recovers its version', async () => {
+    const { mount, put, served, recoverWithoutKeys, runPrinted } = await createEngineFixture(node);
+    for (const value of ['first', 'second', 'third']) await put('db', value);
+
+    const refused = await recoverWithoutKeys([`${mount}/db`]);
+
+    expect([refused.code, await served('db')]).toEqual([5, ['third']]);
+    const results: unknown[] = [];
+    for (const command of printedCommands(refused))
+      results.push([(await runPrinted(command)).code, ...(await served('db'))]);
+    expect(results).toEqual([
+      [0, 'second'],
+      [0, 'first'],
+    ]);
+  });
+
+  it('gets a version that Vault has dropped from a snapshot, with one round of keys', async () => {
+    const { mount, host, put, served, recoverInTerminal } = await createEngineFixture(node);
+    await node.write(`${mount}/config`, { max_versions: 2 });
+    await put('db', 'first');
+    await host.take();
+    await put('db', 'second');
+    await host.take();
+    await put('db', 'third');
+
+    const { questions, stderr } = await recoverInTerminal([`${mount}/db`], ['o', '2', 'y']);
+
+    expect([questions, await served('db')], stderr).toEqual([
+      ['change', 'key', 'change', 'write'],
+      ['first'],
+    ]);
+  });
+
+  it('in KV version 1 gets its value from before the change, even after later snapshots', async () => {
+    const { mount, host, put, served, recoverInTerminal } = await createEngineFixture(node, 'kv');
+    for (const value of ['first', 'second', 'wrong', 'wrong']) {
+      await put('db', value);
+      await host.take();
+    }
+
+    const { questions } = await recoverInTerminal([`${mount}/db`], ['1', 'y']);
+
+    expect([questions, await served('db')]).toEqual([['key', 'change', 'write'], ['second']]);
+  });
+});
+
+describe('a lost item', () => {
+  it('needs one question', async () => {
+    const { mount, host, put, purge, served, recoverInTerminal } = await createEngineFixture(node);
+    for (const value of ['old', 'new']) {
+      await put('db', value);
+      await host.take();
+    }
+    await purge('db');
+    await host.take();
+
+    const { questions } = await recoverInTerminal([`${mount}/db`], ['y']);
+
+    expect([questions, await served('db')]).toEqual([['key', 'write'], ['new']]);
+  });
+
+  it('is found if it is a policy whose name was written with capitals', async () => {
+    const { host, send, recover } = await createEngineFixture(node);
+    const path = 'sys/policies/acl/Team-A';
+    await node.write(path, { policy: '# team' });
+    await host.take();
+    await send('DELETE', path);
+
+    const { code } = await recover(path);
+
+    expect([code, (await send('GET', path)).json.data]).toMatchObject([0, { policy: '# team' }]);
+  });
+
+  it('does not get its value from before an upgrade to KV version 2 without a choice', async () => {
+    const { mount, host, send, put, recover, runPrinted } = await createEngineFixture(node, 'kv');
+    const read = () => send('GET', `${mount}/data/db`);
+    await put('db', 'old');
+    await host.take();
+    await node.write(`sys/mounts/${mount}/tune`, { options: { version: '2' } });
+    await node.until('the upgrade', async () => (await read()).status === 200);
+    await node.write(`${mount}/data/db`, { data: { value: 'new' } });
+    await node.write(`${mount}/destroy/db`, { versions: [2] });
+
+    const refused = await recover(`${mount}/db`);
+
+    expect([refused.code, (await read()).status]).toEqual([5, 404]);
+    expect((await runPrinted(printedCommands(refused)[0])).code).toBe(0);
+    expect((await read()).json.data).toMatchObject({ data: { value: 'old' } });
+  });
+});

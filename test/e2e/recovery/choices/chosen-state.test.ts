@@ -1,0 +1,210 @@
+// Tests that `--before` and `--snapshot` name one state, and what a secret or a folder gets back from it.
+
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
+import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
+import { createEngineFixture, mountClock, printedCommands, readServerTime } from './engine-fixture.ts';
+
+let node: VaultNode;
+
+beforeAll(async () => {
+  node = await startVault();
+  await mountClock(node);
+});
+
+afterAll(() => node && removeVault(node));
+
+const now = () => readServerTime(node);
+
+describe.each(['--before', '--snapshot'])('a folder with %s', (flag) => {
+  it('gets back what was purged, deleted or destroyed since, and nothing that was already gone', async () => {
+    const { mount, host, put, purge, softDelete, destroy, served, recover } = await createEngineFixture(node);
+    const lost = ['purged', 'deleted', 'destroyed'];
+    const retired = lost.map((name) => `${name}-earlier`);
+    const lose = async (suffix: string) => {
+      await purge(`purged${suffix}`);
+      await softDelete(`deleted${suffix}`);
+      await destroy(`destroyed${suffix}`, 1);
+    };
+    for (const name of [...lost, ...retired]) await put(name, name);
+    await host.take();
+    await lose('-earlier');
+    const snapshot = await host.take();
+    const args = [`${mount}/`, flag, flag === '--before' ? await now() : snapshot];
+    await lose('');
+    await host.take();
+
+    const output = await recover(...args);
+
+    expect(await served(...lost, ...retired)).toEqual([...lost, undefined, undefined, undefined]);
+    expect(output).toMatchObject({ code: 0, problems: [] });
+    const second = await recover(...args);
+    expect([second.code, second.rows, await served(...retired)]).toEqual([
+      0,
+      [],
+      retired.map(() => undefined),
+    ]);
+  });
+
+  it('only lists an overwritten secret, with a command that replaces it', async () => {
+    const { mount, host, put, purge, served, recover, runPrinted } = await createEngineFixture(node);
+    for (const name of ['db', 'api', 'mail']) await put(name, 'old');
+    const snapshot = await host.take();
+    const state = flag === '--before' ? await now() : snapshot;
+    for (const name of ['db', 'api']) await put(name, 'new');
+    await purge('mail');
+
+    const output = await recover(`${mount}/`, flag, state);
+
+    expect([output.code, await served('api', 'db', 'mail')]).toEqual([0, ['new', 'new', 'old']]);
+    expect(printedCommands(output)).toHaveLength(2);
+    expect((await runPrinted(printedCommands(output)[0])).code).toBe(0);
+    expect(await served('api', 'db')).toEqual(['old', 'new']);
+  });
+
+  it('only buries a newer deleted version with the command for that secret', async () => {
+    const { mount, host, put, softDelete, served, recover, runPrinted } = await createEngineFixture(node);
+    await put('db', 'old');
+    const snapshot = await host.take();
+    const state = flag === '--before' ? await now() : snapshot;
+    await put('db', 'new');
+    await softDelete('db');
+
+    const refused = await recover(`${mount}/`, flag, state);
+
+    expect([refused.code, await served('db')]).toEqual([5, [undefined]]);
+    expect((await runPrinted(printedCommands(refused)[0])).code).toBe(0);
+    expect(await served('db')).toEqual(['old']);
+  });
+});
+
+describe('a time between two snapshots', () => {
+  it.each([
+    { path: 'db', source: 'Vault' },
+    { path: 'db', source: 'the later snapshot' },
+    { path: '', source: 'Vault' },
+    { path: '', source: 'the later snapshot' },
+  ])('means the version that was current then: %j', async ({ path, source }) => {
+    const { mount, host, put, purge, destroy, served, recover } = await createEngineFixture(node);
+    await put('db', 'first');
+    await host.take();
+    await put('db', 'second');
+    const time = await now();
+    await put('db', 'third');
+    if (source === 'Vault') await destroy('db', 3);
+    else {
+      await host.take();
+      await purge('db');
+    }
+
+    const output = await recover(`${mount}/${path}`, '--before', time);
+
+    expect(await served('db')).toEqual(['second']);
+    expect(output).toMatchObject({ code: 0, rows: [{ version: 2 }] });
+  });
+
+  it('includes the secrets that were created by then, and not those that were deleted by then', async () => {
+    const { mount, host, put, purge, softDelete, served, recover } = await createEngineFixture(node);
+    await put('retired', 'value');
+    await host.take();
+    await softDelete('retired');
+    await put('early', 'value');
+    const time = await now();
+    await put('late', 'value');
+    await host.take();
+    for (const name of ['early', 'late']) await purge(name);
+
+    const { code } = await recover(`${mount}/`, '--before', time);
+
+    expect([code, await served('retired', 'early', 'late')]).toEqual([0, [undefined, 'value', undefined]]);
+  });
+
+  it('finds no secret that was already gone then', async () => {
+    const { mount, host, put, purge, served, recover } = await createEngineFixture(node);
+    await put('db', 'value');
+    await host.take();
+    await purge('db');
+    await host.take();
+
+    const output = await recover(`${mount}/db`, '--before', await now());
+
+    expect(await served('db')).toEqual([undefined]);
+    expect(output).toMatchObject({ code: 1, problems: [{ code: 'not_found' }] });
+  });
+
+  it('means the last snapshot before it in KV version 1, and the plan says so', async () => {
+    const { mount, host, put, served, recover } = await createEngineFixture(node, 'kv');
+    await put('db', 'first');
+    await host.take();
+    await put('db', 'second');
+    const time = await now();
+    await host.take();
+
+    const plan = await recover(`${mount}/db`, '--before', time, '--dry-run');
+    await recover(`${mount}/db`, '--before', time);
+
+    expect(await served('db')).toEqual(['first']);
+    expect(plan.summary).toContainEqual(expect.stringContaining('last snapshot before'));
+  });
+
+  it('needs a choice if the later snapshot is damaged', async () => {
+    const { mount, host, put, purge, served, recover, runPrinted } = await createEngineFixture(node);
+    await put('db', 'first');
+    await host.take();
+    await put('db', 'second');
+    const time = await now();
+    await writeFile(join(host.destination, await host.take()), 'short');
+    await purge('db');
+
+    const refused = await recover(`${mount}/db`, '--before', time);
+
+    expect([refused.code, await served('db')]).toEqual([5, [undefined]]);
+    expect((await runPrinted(printedCommands(refused)[0])).code).toBe(0);
+    expect(await served('db')).toEqual(['first']);
+  });
+});
+
+describe('if the version that was current then is lost', () => {
+  async function loseVersion() {
+    const fixture = await createEngineFixture(node);
+    await fixture.put('db', 'first');
+    await fixture.host.take();
+    await fixture.put('db', 'second');
+    const time = await now();
+    await fixture.destroy('db', 2);
+    return { ...fixture, time };
+  }
+
+  it.each([
+    { path: 'db', witness: 'Vault' },
+    { path: '', witness: 'Vault' },
+    { path: 'db', witness: 'the later snapshot' },
+    { path: '', witness: 'the later snapshot' },
+  ])('a script gets the command for the older one: %j', async ({ path, witness }) => {
+    const { mount, host, time, purge, served, recover, runPrinted } = await loseVersion();
+    if (witness !== 'Vault') {
+      await host.take();
+      await purge('db');
+    }
+
+    const refused = await recover(`${mount}/${path}`, '--before', time);
+
+    expect([refused.code, await served('db')]).toEqual([5, [undefined]]);
+    expect(refused.problems[0]?.message).toContain('version 2');
+    expect((await runPrinted(printedCommands(refused)[0])).code).toBe(0);
+    expect(await served('db')).toEqual(['first']);
+  });
+
+  it('an operator is asked about the older one', async () => {
+    const { mount, time, served, recoverInTerminal } = await loseVersion();
+    const args = [`${mount}/db`, '--before', time];
+
+    const declined = await recoverInTerminal(args, ['n']);
+    expect([declined.code, await served('db')]).toEqual([5, [undefined]]);
+
+    const { questions } = await recoverInTerminal(args, ['y', 'y']);
+    expect([questions, await served('db')]).toEqual([['key', 'other', 'write'], ['first']]);
+  });
+});

@@ -2,7 +2,6 @@
 // the nearest 64-bit float.
 
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { parseExactly } from '../../../../src/vault/http/server.ts';
 import { createRecoveryFixture, type RecoveryFixture } from '../../../support/fixtures/recovery-fixture.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -20,7 +19,13 @@ beforeAll(async () => {
 afterAll(() => node && removeVault(node));
 
 const send = (method: string, path: string) => node.request(method, path, undefined, node.rootToken);
-const write = (path: string, json: string) => node.write(path, parseExactly(json) as object);
+
+/** Sends the JSON as text, because JavaScript would change its numbers. */
+async function write(path: string, body: string): Promise<void> {
+  const headers = { 'x-vault-token': node.rootToken };
+  const response = await fetch(`${node.address}/v1/${path}`, { method: 'POST', headers, body });
+  expect(response.ok, await response.text()).toBe(true);
+}
 
 async function recover(fixture: RecoveryFixture, ...args: readonly string[]) {
   const { rows } = await fixture.call(['recover', ...args, '--json', '--yes', '--config', fixture.config]);

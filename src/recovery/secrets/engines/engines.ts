@@ -92,7 +92,7 @@ export async function checkEngines(
   if (rawEngines[0]) await rehearseEngines(recovery, live, rawEngines[0].snapshot, rawEngines);
 }
 
-export function needsSysRaw({ mount }: Pick<Engine, 'mount'>): boolean {
+function needsSysRaw({ mount }: Pick<Engine, 'mount'>): boolean {
   return !TYPES_WITHOUT_RAW.includes(mount.type);
 }
 

@@ -51,6 +51,11 @@ export interface Candidate {
   read(signal: AbortSignal): AsyncIterable<Uint8Array>;
 }
 
+/** Whether the copy lacks a signature that its destination requires, as those of an earlier backup tool do. */
+export function isUnsigned({ destination, clusterId }: Candidate): boolean {
+  return destination?.signatures !== undefined && clusterId === undefined;
+}
+
 /**
  * Finds the snapshot with this name, even if it lacks a manifest or a signature. Returns undefined if it is
  * not there.

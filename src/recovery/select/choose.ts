@@ -102,7 +102,7 @@ export async function confirmNotReplayed(
   const { name, manifest, destination } = snapshot;
   if (destination?.signatures && !manifest)
     recovery.print(`${name}: is not signed, so it might have been replaced`);
-  if (destination?.signatures) return { ...snapshot, forgeryCheck: 'skip' };
+  if (destination?.signatures && manifest) return { ...snapshot, forgeryCheck: 'skip' };
   if (request.snapshot) return { ...snapshot, forgeryCheck: 'warn' };
 
   const forgeryCheck = request.purpose === 'inspect' ? 'warn' : 'ask';

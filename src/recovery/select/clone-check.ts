@@ -57,11 +57,14 @@ export function findSignOfClone(
     (other) => Math.abs(timeOfFile(other) - takenMs) < BREAK_WINDOW_MS,
   );
 
-  if (live && continues(live, manifest)) {
-    // With the same nodes, the running cluster can have overtaken both sides of a break, and so proves nothing.
-    const isAmbiguous = breaks.some((later) => continues(live, later) && continues(live, later.previous));
-    if (!isAmbiguous) return undefined;
-  }
+  const mightBeOwn = !live || continues(live, manifest);
+  // With the same nodes, the running cluster can have overtaken both sides of a break, and so proves nothing.
+  if (
+    live &&
+    mightBeOwn &&
+    !breaks.some((later) => continues(live, later) && continues(live, later.previous))
+  )
+    return undefined;
 
   const addSnapshot = (chosen: string) =>
     `add --snapshot ${chosen} (from ${listed.find((other) => other.name === chosen)?.manifest?.node ?? 'an unknown host'})`;
@@ -74,6 +77,14 @@ export function findSignOfClone(
   // Only the first break is named. Before a later one, the snapshots can already be from the clone.
   const [firstBreak] = breaks;
   const useThis = `To use this one, ${addSnapshot(name)}`;
+  if (firstBreak && mightBeOwn && firstBreak.name <= name) {
+    // A clone is made by a bootstrap, too, so only the operator knows which of the two has happened.
+    const fact = `${describeBreak(firstBreak)}, which is normal after a bootstrap`;
+    return new SnapshotError('refused', `${fact}. Otherwise, a clone has stored snapshots here`, {
+      subject: name,
+      advice: `if you have bootstrapped this cluster, ${addSnapshot(name)}. Otherwise, ${addSnapshot(firstBreak.previous.name)}`,
+    });
+  }
   if (firstBreak) {
     const useEarlier = `For the data from before that change, ${addSnapshot(firstBreak.previous.name)}`;
     return cloneError(

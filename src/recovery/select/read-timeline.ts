@@ -12,7 +12,7 @@ import { snapshotNameOf, takenAt } from '../../snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
 import { readAnnouncedSnapshot } from '../live-canary.ts';
 import type { Recovery } from '../recovery.ts';
-import { findNamed, openArchiveFile, type SnapshotSelector } from './candidates.ts';
+import { findNamed, isUnsigned, openArchiveFile, type SnapshotSelector } from './candidates.ts';
 import type { TimelineGap } from './decide.ts';
 import {
   describeCopies,
@@ -44,7 +44,7 @@ export async function readTimeline(
   const timeline = await listTimeline(recovery, before, limit);
   const [latest] = timeline.entries;
   const isBeingStored =
-    latest?.candidates.length === 0 && latest.gaps.some(({ kind }) => kind === 'being stored');
+    latest?.candidates.every(isUnsigned) && latest.gaps.some(({ kind }) => kind === 'being stored');
   if (!isBeingStored) return timeline;
   await pause(MANIFEST_DELAY_MS, recovery.signal);
   return await listTimeline(recovery, before, limit);
@@ -239,10 +239,13 @@ function findMissing(
   catalog: Catalog | undefined,
   now: Date,
 ): readonly string[] {
-  // A snapshot that a recovery has saved only gets into the catalog later, so the manifests count, too.
+  // A snapshot that a recovery has saved only gets into the catalog later, so the manifests count, too. But
+  // `accept missing` does not delete them.
+  const acceptedAt = new Date(catalog?.missing_accepted_at ?? 0);
+  const withManifest = leftovers.flatMap((key) => snapshotNameOf(baseName(key)) ?? []);
   const names = new Set([
     ...(catalog?.files ?? []),
-    ...leftovers.flatMap((key) => snapshotNameOf(baseName(key)) ?? []),
+    ...withManifest.filter((name) => (takenAt(name) ?? UNKNOWN_TIME) > acceptedAt),
   ]);
   for (const { name } of snapshots) names.delete(name);
   for (const name of catalog?.obsolete ?? []) names.delete(name);

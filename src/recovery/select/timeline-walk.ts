@@ -2,12 +2,13 @@ import { formatCount, formatTime } from '../../base/units.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
-import type { Candidate, SnapshotSelector } from './candidates.ts';
+import { type Candidate, isUnsigned, type SnapshotSelector } from './candidates.ts';
 import { decide, mightHideData, type Purpose, type TimelineGap } from './decide.ts';
 import { findOverdue, OtherNodes } from './other-nodes.ts';
 import { explainFault, type Snapshot } from './read-snapshot.ts';
 import { readTimeline, readTimelineSince } from './read-timeline.ts';
 import { listClusterIds, type Timeline, type TimelineEntry } from './timeline.ts';
+import { findSignOfFastClock } from './warning-signs.ts';
 
 /** Which snapshot a command wants, and what for. */
 export interface WalkRequest extends SnapshotSelector {
@@ -16,11 +17,14 @@ export interface WalkRequest extends SnapshotSelector {
   readonly onFault?: (candidate: Candidate, fault: SnapshotError) => void;
   /** Whether the command also works without a temporary file. Each `read` then downloads the snapshot. */
   readonly isSpoolOptional?: boolean;
+  /** The operator's answer for each gap, by its message. A copy of a walk's request shares them with that walk. */
+  readonly answers?: Map<string, boolean>;
 }
 
 /**
  * What a command takes from a snapshot. Only a search for `items` reads safety snapshots: the operator has
- * discarded that state as a whole, but it can have the last value of a secret.
+ * discarded that state as a whole, but it can have the last value of a secret. Only such a search reads the unsigned
+ * snapshots of an earlier backup tool, because the operator cannot know which of them to name.
  */
 type WalkScope = 'whole snapshot' | 'items';
 
@@ -38,12 +42,14 @@ export class TimelineWalk {
   readonly #scope: WalkScope;
   #timeline: Timeline;
   readonly #skipped = new Map<TimelineEntry, readonly TimelineGap[]>();
-  /** The operator's answers by the message of a gap, so that no gap leads to a second question. */
-  readonly #answers = new Map<string, boolean>();
+  readonly #answers: Map<string, boolean>;
+  /** The snapshots that were read from an unsigned copy. */
+  readonly #unsigned = new Set<TimelineEntry>();
   readonly #otherNodes = new OtherNodes();
 
   private constructor(request: WalkRequest, scope: WalkScope, timeline: Timeline) {
-    this.request = request;
+    this.#answers = request.answers ?? new Map();
+    this.request = { ...request, answers: this.#answers };
     this.#scope = scope;
     this.#timeline = timeline;
   }
@@ -129,11 +135,11 @@ export class TimelineWalk {
       if (before && entry.takenAt >= before) continue;
 
       const isDiscarded = entry.safetySnapshot !== undefined && this.#scope === 'whole snapshot';
-      if (entry.candidates.length > 0 && !isDiscarded) {
+      if (this.#listCandidates(entry).length > 0 && !isDiscarded) {
         printSkipped(recovery, unprinted.splice(0));
         yield entry;
       } else if (!this.#skipped.has(entry)) {
-        const gaps = [...entry.candidates.map(describeSafetySnapshot), ...entry.gaps];
+        const gaps = [...this.#listCandidates(entry).map(describeSafetySnapshot), ...entry.gaps];
         this.#skipped.set(entry, gaps);
         unprinted.push(...gaps);
       }
@@ -141,15 +147,22 @@ export class TimelineWalk {
     printSkipped(recovery, unprinted);
   }
 
+  #listCandidates({ candidates }: TimelineEntry): readonly Candidate[] {
+    if (this.#scope === 'items' || this.request.snapshot) return candidates;
+    return candidates.filter((candidate) => !isUnsigned(candidate));
+  }
+
   async #readAnyCopy<Result>(
     { print, signal }: Recovery,
-    { candidates }: TimelineEntry,
+    entry: TimelineEntry,
     read: (candidate: Candidate) => Promise<Result>,
   ): Promise<{ readonly result: Result } | { readonly faults: readonly SnapshotError[] }> {
     const faults: SnapshotError[] = [];
-    for (const candidate of candidates) {
+    for (const candidate of this.#listCandidates(entry)) {
       try {
-        return { result: await read(candidate) };
+        const result = await read(candidate);
+        if (isUnsigned(candidate)) this.#unsigned.add(entry);
+        return { result };
       } catch (error) {
         // The copy is not the cause: this host has no room, or the caller has to make an emergency kit first.
         if (hasCode(error, 'spool_failed', 'not_opened')) throw error;
@@ -184,7 +197,18 @@ export class TimelineWalk {
         ? findOverdue(recovery, this.#timeline, before)
         : await this.#otherNodes.findGap(recovery, this.#timeline, snapshot);
     const gaps = [...this.listSkipped(snapshot), ...this.#timeline.blindSpots, elsewhere];
+    if (snapshot)
+      gaps.push(findSignOfFastClock(snapshot, this.#timeline.listed), this.#findUnsigned(snapshot));
     return gaps.filter((gap) => gap !== undefined).filter(mightHideData);
+  }
+
+  /** An unsigned snapshot can be a forgery, and if it lacks an item, it might have replaced one that had it. */
+  #findUnsigned({ takenAt, destination, manifest }: Snapshot): TimelineGap | undefined {
+    const isSelfUnsigned = destination?.signatures && !manifest;
+    if (!isSelfUnsigned && ![...this.#unsigned].some((entry) => entry.takenAt > takenAt)) return undefined;
+    const fact = 'the search has read snapshots that are not signed, and might have been replaced';
+    const advice = 'check that they are from the backup tool that you used before';
+    return { kind: 'untrusted', error: new SnapshotError('unsigned', fact, { advice }) };
   }
 
   /**

@@ -14,7 +14,7 @@ import {
   MAX_CLOCK_SKEW_MS,
   type StoredSnapshot,
 } from '../../snapshot/stored-snapshot.ts';
-import { type Candidate, toCandidate } from './candidates.ts';
+import { type Candidate, isUnsigned, toCandidate } from './candidates.ts';
 import type { GapKind, TimelineGap } from './decide.ts';
 
 export interface Timeline {
@@ -37,7 +37,7 @@ export interface TimelineEntry {
   readonly takenAt: Date;
   /** The copies that are worth a try. Those with a trusted manifest come first. */
   readonly candidates: readonly Candidate[];
-  /** What is wrong with each of the other copies. */
+  /** What is wrong with each of the other copies, and with each unsigned candidate. */
   readonly gaps: readonly TimelineGap[];
   /** This is only set for a safety snapshot. `replacedBy` names the snapshot that its restore was about to apply. */
   readonly safetySnapshot?: { readonly replacedBy: readonly string[] } | undefined;
@@ -75,9 +75,8 @@ export function describeCopies(
     (snapshot) => !lacksManifest(snapshot) || snapshot.manifest,
   );
   const entries = snapshots.map((snapshot, index): TimelineEntry => {
-    // Other backup tools store no manifests. Their snapshots are not signed, so where signatures are required,
-    // the operator has to name such a snapshot.
-    const isFromEarlierTool = index > oldestWithManifest && !destination.signatures;
+    // Other backup tools store no manifests.
+    const isFromEarlierTool = index > oldestWithManifest;
     const isUsable =
       (snapshot.state === 'verified' || isFromEarlierTool) && !isInFuture(snapshot, context.now);
     const safetySnapshot = isSafetySnapshot(snapshot)
@@ -88,7 +87,8 @@ export function describeCopies(
       return { takenAt: new Date(snapshot.taken_at), candidates: [], gaps, safetySnapshot };
     }
     const candidate = toCandidate(destination, snapshot);
-    return { takenAt: candidate.takenAt ?? UNKNOWN_TIME, candidates: [candidate], gaps: [], safetySnapshot };
+    const gaps = isUnsigned(candidate) ? [explainUnusable(destination, snapshot, context)] : [];
+    return { takenAt: candidate.takenAt ?? UNKNOWN_TIME, candidates: [candidate], gaps, safetySnapshot };
   });
 
   const advice = 'look for another copy. For a bucket with versioning, run "vault-snapshotd list --deleted"';

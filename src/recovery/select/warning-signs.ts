@@ -4,10 +4,13 @@
 
 import type { Secret } from '../../base/secret.ts';
 import { formatTime, HOUR_MS, WEEK_MS } from '../../base/units.ts';
+import { precedes } from '../../catalog/breaks.ts';
 import { hasCode, SnapshotError } from '../../errors.ts';
 import type { ArchiveSummary } from '../../snapshot/archive/archive.ts';
 import { openBarrier } from '../../snapshot/barrier/barrier.ts';
 import { isVerifiedRegularSnapshot, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import type { TimelineGap } from './decide.ts';
+import type { Snapshot } from './read-snapshot.ts';
 import type { ListedSnapshot } from './timeline.ts';
 
 interface VerifiedSnapshot {
@@ -79,6 +82,29 @@ export function findSignOfReplay(
     return replayError(fact, 'a clock was wrong', previous);
   }
   return undefined;
+}
+
+/**
+ * Detects a signed snapshot that only seems to be the later one: another one has an earlier time, but was stored
+ * afterwards, and has a higher raft index. Without signatures, `findSignOfReplay` reports that.
+ */
+export function findSignOfFastClock(
+  { name, takenAt, destination }: Snapshot,
+  listed: readonly ListedSnapshot[],
+): TimelineGap | undefined {
+  if (!destination?.signatures) return undefined;
+  const neighbors = listed.filter(({ destinationName }) => destinationName === destination.storage.name);
+  const snapshot = neighbors.find((other) => other.name === name);
+  if (!snapshot?.manifest) return undefined;
+  const index = snapshot.manifest.raft_index;
+  const newer = neighbors.find(
+    (other) =>
+      isVerifiedBefore(other, takenAt) && other.manifest!.raft_index > index && !precedes(other, snapshot),
+  );
+  if (!newer) return undefined;
+  const fact = `has an earlier time, but raft index ${newer.manifest!.raft_index} instead of ${index}`;
+  const advice = `if a clock was wrong, add --snapshot ${newer.name}`;
+  return { kind: 'newer state', error: new SnapshotError('refused', fact, { subject: newer.name, advice }) };
 }
 
 /**

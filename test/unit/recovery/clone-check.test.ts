@@ -23,8 +23,18 @@ it("does not suggest a clone's snapshot after the original has stored one again"
   const sign = findSignOfClone(latest.name, [latest, snapshotFrom('staging', 1), before], undefined);
 
   expect(sign?.advice).toBe(
-    `choose a snapshot from a host of this cluster. For the data from before that change, add --snapshot ${before.name} (from production). To use this one, add --snapshot ${latest.name} (from production)`,
+    `if you have bootstrapped this cluster, add --snapshot ${latest.name} (from production). Otherwise, add --snapshot ${before.name} (from production)`,
   );
+});
+
+it('names a bootstrap as the usual cause of a break, unless the running cluster rules that out', () => {
+  const [lost, latest] = [snapshotFrom('old', 0), snapshotFrom('new', 1)];
+  const running = { raft_index: 60, raft_nodes: ['old'], raft_addresses: [] };
+
+  expect(findSignOfClone(latest.name, [latest, lost], undefined)?.message).toBe(
+    `${latest.name}: the IDs or addresses of all raft nodes changed between ${lost.name} and ${latest.name} from new, which is normal after a bootstrap. Otherwise, a clone has stored snapshots here`,
+  );
+  expect(findSignOfClone(latest.name, [latest, lost], running)?.message).toContain('might be from a clone');
 });
 
 // Each history has the raft node and the raft index of its hourly snapshots. The running cluster is `a`, at index 60.

@@ -1,24 +1,29 @@
-// If each node stores snapshots on its own disk, the best snapshot can be on a node that was the leader in
-// between. These tests check on a three-node cluster that `recover` notices this. The canary, which the
-// daemon writes to Vault before each snapshot, shows which host that was.
+// If each node stores snapshots on its own disk, the latest snapshot can be on another node. These tests check on a
+// three-node cluster that a recovery asks, unless its host has been the leader ever since the snapshot.
 
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { FakeS3 } from '../../../support/fakes/s3/fake-s3.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
   type RecoveryFixture,
+  runRestore,
+  runSuggested,
 } from '../../../support/fixtures/recovery-fixture.ts';
+import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
 import { startCluster, type VaultCluster } from '../../../support/servers/vault/cluster.ts';
+import { emptyVaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+
+const OTHER_NODES = 'might be outdated: other nodes might have snapshots on their own disks';
 
 let cluster: VaultCluster;
 
 beforeAll(async () => {
   cluster = await startCluster(3);
-  for (const mount of ['app', 'shop'])
-    await (await cluster.leader()).write(`sys/mounts/${mount}`, { type: 'kv' });
+  await (await cluster.leader()).write('sys/mounts/app', { type: 'kv' });
 });
 
 afterAll(() => cluster?.remove());
@@ -30,121 +35,134 @@ const recover = (host: RecoveryFixture, args: readonly string[], answer?: () => 
   host.call(['recover', '--json', '--config', host.config, ...args], {}, answer);
 const recoverEngine = async (host: RecoveryFixture, mount: string) =>
   await recover(host, [mount, '--yes', '--confirm', await clusterNameOf(await cluster.leader())]);
+const refusal = (reason: string) => ({
+  code: 5,
+  problems: [{ message: expect.stringContaining(`${OTHER_NODES}, and ${reason}`) }],
+});
 
-/** Any node can win an election. So each host has its own disk, and takes a snapshot at the current leader. */
-function createHost(hostname: string, canary?: string): Promise<RecoveryFixture> {
-  const addr = cluster.nodes.map(({ address }) => address);
-  return createRecoveryFixture(cluster.nodes[0]!, { canary }, { hostname, addr });
-}
+it('does not use the snapshot of a former leader without a confirmation', async () => {
+  const formerLeader = await createRecoveryFixture(await cluster.leader());
+  await write('app/db', { password: 'old' });
+  const old = await formerLeader.take();
+  await write('app/db', { password: 'right' });
+  const leader = await createRecoveryFixture(await cluster.stepDown());
+  await leader.take();
+  await request('DELETE', 'app/db');
 
-it('names the interim leader, instead of recovering an outdated value', async () => {
-  const firstHost = await createHost('vault-1', 'app/canary');
-  const thirdHost = await createHost('vault-3', 'app/canary');
-  const withoutCanary = await createHost('vault-1');
-  const writePasswords = async (password: string) => {
-    for (const path of ['app/db', 'shop/db']) await write(path, { password });
-  };
-  await writePasswords('old');
-  const old = await firstHost.take();
-  await withoutCanary.take();
-  await cluster.stepDown();
-  await writePasswords('new');
-  await write('app/brief', { password: 'new' });
-  const interim = await thirdHost.take();
-  for (const path of ['app/db', 'app/brief', 'sys/mounts/shop']) await request('DELETE', path);
-  await cluster.stepDown();
-  await firstHost.take();
-  await withoutCanary.take();
-
-  const confirmFlags = ['--yes', '--confirm', await clusterNameOf(await cluster.leader())];
-  const unnamed = await recover(withoutCanary, ['app/db', ...confirmFlags]);
-  const unseenLeader =
-    /might be outdated: another node \(one of node-2, node-1, node-3\) might have been the leader/;
-  expect(unnamed).toMatchObject({ code: 5, problems: [{ message: expect.stringMatching(unseenLeader) }] });
-  expect(await recover(firstHost, ['app/db'], async () => 'n')).toMatchObject({
+  const refused = await recover(formerLeader, ['app/db', '--yes']);
+  expect(refused).toMatchObject(refusal('this host is not the leader'));
+  expect(
+    await runRestore(formerLeader, '--confirm', await clusterNameOf(await cluster.leader())),
+  ).toMatchObject(refusal('this host is not the leader'));
+  expect(await recover(formerLeader, ['app/db'], async () => 'n')).toMatchObject({
     code: 5,
     stderr: expect.stringContaining(`Use ${old} anyway?`),
   });
-  expect(await recover(firstHost, ['app/brief', ...confirmFlags])).toMatchObject({
-    problems: [{ code: 'not_found', fix: expect.stringContaining('run this on vault-3') }],
-  });
-  // On the host that has the needed snapshot, the fix says how to use it.
-  expect((await recover(thirdHost, ['shop/', ...confirmFlags])).problems[0]?.fix).toMatch(
-    `--snapshot ${interim}`,
-  );
+  expect((await request('GET', 'app/db')).status).toBe(404);
 
-  for (const [path, secret] of [
-    ['app/db', 'app/db'],
-    ['shop/', 'shop/db'],
-  ] as const) {
-    const refused = await recover(firstHost, [path, ...confirmFlags]);
-    const message = expect.stringContaining(`${old}: might be outdated: vault-3 was the leader between`);
-    expect(refused, refused.stderr).toMatchObject({ code: 5, problems: [{ message }] });
-    const [, before = ''] = /^run this on vault-3, with --before (\S+Z)/.exec(refused.problems[0]!.fix) ?? [];
-    const done = await recover(thirdHost, [path, '--before', before, ...confirmFlags]);
-    expect(done, done.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
-    expect((await request('GET', secret)).json.data).toEqual({ password: 'new' });
+  expect(await recover(leader, ['app/db', '--yes'])).toMatchObject({ code: 0 });
+  expect((await request('GET', 'app/db')).json.data).toEqual({ password: 'right' });
+  expect(await runSuggested(formerLeader, refused)).toMatchObject({ code: 0 });
+  expect((await request('GET', 'app/db')).json.data).toEqual({ password: 'old' });
+});
+
+it('asks once about all snapshots from before this host has become the leader', async () => {
+  const node = await cluster.leader();
+  const host = await createRecoveryFixture(node);
+  const paths = ['app/first', 'app/second'];
+  for (const path of paths) {
+    await write(path, { password: 'old' });
+    await host.take();
+    await request('DELETE', path);
   }
+  // Any node can win an election, so the new leader takes over the disk.
+  const leader = await createRecoveryFixture(await cluster.stepDown(), {
+    local_storage: { path: host.destination },
+  });
+  await leader.take();
 
-  // Elections alone are no reason to ask if the canary shows that no other node took a snapshot.
-  await firstHost.take();
-  await request('DELETE', 'app/db');
+  expect(await recover(leader, ['app/first', '--yes'])).toMatchObject(
+    refusal('this host has only been the leader since'),
+  );
+  expect(await recover(leader, ['app/unknown', '--yes'])).toMatchObject({
+    problems: [
+      { code: 'not_found', message: expect.stringContaining('the search is incomplete: other nodes') },
+    ],
+  });
+  const done = await recover(leader, paths, async () => 'y');
+  expect(done).toMatchObject({ code: 0, rows: [{ result: 'recovered' }, { result: 'recovered' }] });
+  expect(done.stderr.match(/anyway\?/g)).toHaveLength(1);
+});
+
+it('asks once if the operator chooses a change for each of several paths', async () => {
+  const host = await createRecoveryFixture(await cluster.leader());
+  const paths = ['app/one', 'app/two'];
+  for (const path of paths) await write(path, { password: 'old' });
+  await host.take();
+  for (const path of paths) await write(path, { password: 'wrong' });
   await cluster.stepDown();
-  await cluster.stepDown();
-  await firstHost.take();
-  expect(await recover(firstHost, ['app/db', '--yes'])).toMatchObject({
+
+  const answers = ['1', 'y', '1', 'y'];
+  const done = await recover(host, paths, async () => answers.shift() ?? '');
+
+  expect(done, done.stderr).toMatchObject({
     code: 0,
-    rows: [{ result: 'recovered' }],
+    rows: [{ result: 'recovered' }, { result: 'recovered' }],
   });
 });
 
-it('names the node that was the leader while a recovery saved the current state on this host', async () => {
-  const firstHost = await createHost('vault-1', 'app/canary-saved');
-  const thirdHost = await createHost('vault-3', 'app/canary-saved');
-  await write('sys/mounts/saved', { type: 'kv' });
-  await write('saved/db', { password: 'old' });
-  await write('app/saved', { password: 'old' });
-  await firstHost.take();
-  await request('DELETE', 'sys/mounts/saved');
+it('asks on a former leader that also has a bucket, but not if it only reads the bucket', async () => {
+  const bucket = await FakeS3.start();
+  onTestFinished(() => bucket.stop());
+  const location = { s3_bucket: 'b', s3_endpoint: bucket.endpoint, s3_force_path_style: true };
+  const aws_storage = { ...location, access_key_id: 'id', secret_access_key: 'key' };
+  const daemon = await createRecoveryFixture(await cluster.leader(), { aws_storage, recovery: {} });
+  const local_storage = { path: daemon.destination };
+  const host = await createRecoveryFixture(await cluster.leader(), { aws_storage, local_storage });
+  await write('app/both', { password: 'old' });
+  expect(await daemon.call(['--once', '--config', daemon.config])).toMatchObject({ code: 0 });
+  await request('DELETE', 'app/both');
   await cluster.stepDown();
-  // This stores a snapshot from the new leader's term on the disk of the old leader.
-  expect(await recoverEngine(firstHost, 'saved/')).toMatchObject({ code: 0 });
-  await write('app/saved', { password: 'new' });
-  await thirdHost.take();
-  await request('DELETE', 'app/saved');
-  await cluster.stepDown();
-  await firstHost.take();
 
-  expect(await recover(firstHost, ['app/saved', '--yes'])).toMatchObject({
-    code: 5,
-    problems: [{ message: expect.stringContaining('might be outdated: vault-3 was the leader between') }],
-  });
+  expect(await recover(host, ['app/both', '--yes'])).toMatchObject(refusal('this host is not the leader'));
+  expect(await recover(host, ['app/both', '--yes', '--destination', 'aws'])).toMatchObject({ code: 0 });
 });
 
-it('sees no gap after a snapshot that a recovery has saved, if no other node has taken one since', async () => {
-  const host = await createHost('vault-1', 'app/canary-no-gap');
-  await write('sys/mounts/no-gap', { type: 'kv' });
-  await write('no-gap/db', { password: 'old' });
-  await write('app/no-gap', { password: 'old' });
+it('does not ask after a failover if one daemon takes the snapshots of all nodes', async () => {
+  const addr = cluster.nodes.map(({ address }) => address);
+  const host = await createRecoveryFixture(cluster.nodes[0]!, {}, { addr });
+  await write('app/listed', { password: 'old' });
   await host.take();
-  await request('DELETE', 'sys/mounts/no-gap');
-  expect(await recoverEngine(host, 'no-gap/')).toMatchObject({ code: 0 });
-  await request('DELETE', 'app/no-gap');
+  await request('DELETE', 'app/listed');
   await cluster.stepDown();
-  await host.take();
 
-  expect(await recover(host, ['app/no-gap', '--yes'])).toMatchObject({ code: 0 });
+  expect(await recover(host, ['app/listed', '--yes'])).toMatchObject({ code: 0 });
+});
+
+it('does not bootstrap from the disk of one node without a confirmation', async () => {
+  const source = await createRecoveryFixture(await cluster.leader());
+  const name = await source.take();
+  const server = await emptyVaultForTest();
+  server.adopt(await cluster.leader());
+  const host = await createRecoveryFixture(server, { local_storage: { path: source.destination } });
+
+  const refused = await host.call(['bootstrap', '--json', '--config', host.config]);
+
+  expect(refused).toMatchObject(refusal('no leader of that cluster responds'));
+  expect(refused.problems[0]?.fix).toMatch(
+    new RegExp(`^if another node still has its disk, .* bootstrap .*--snapshot ${name}`),
+  );
 });
 
 it('waits for the election after a step-down', async () => {
   const leader = await cluster.leader();
   const host = await createRecoveryFixture(leader);
   await leader.write('app/election', { password: 'new' });
-  await host.take();
+  const name = await host.take();
   await request('DELETE', 'app/election');
   await leader.write('sys/step-down');
   await until('the step-down', async () => (await leader.request('GET', 'sys/leader')).json.is_self !== true);
-  const done = await recover(host, ['app/election', '--yes']);
+  const done = await recover(host, ['app/election', '--yes', '--snapshot', name]);
   expect(done, done.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
 });
 

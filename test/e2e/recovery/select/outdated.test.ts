@@ -1,16 +1,13 @@
 // Tests that a recovery does not silently use an old snapshot if another node or destination might have a
 // newer one.
 
-import { readFile } from 'node:fs/promises';
+import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { FakeS3 } from '../../../support/fakes/s3/fake-s3.ts';
-import {
-  createCliFixture,
-  nameHoursAgo,
-  runJson,
-  startFakeLeader,
-} from '../../../support/fixtures/cli-fixture.ts';
+import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import { createSigningKey, ProgramHost } from '../../../support/catalog/program-host.ts';
+import { SnapshotDirectory } from '../../../support/catalog/snapshot-directory.ts';
+import type { Settings } from '../../../support/fixtures/program-fixture.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
@@ -18,14 +15,13 @@ import {
   runRestore,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
-import { ok, SEAL_STATUS } from '../../../support/fixtures/vault-client-fixture.ts';
-import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
 import { bucketSettings, makeBucket } from '../../../support/servers/storage/s3-server.ts';
 import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
 import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 import { newBucket } from '../../../support/storage/buckets.ts';
 
 it('does not use an outdated snapshot without a confirmation if another node has a newer one', async () => {
@@ -51,6 +47,7 @@ it('does not use an outdated snapshot without a confirmation if another node has
 
   await node.write('app/secret', { value: 'new' });
   const latest = await otherHost.take();
+  await node.request('DELETE', 'app/secret', undefined, node.rootToken);
   for (const refused of [
     await recover(thisHost, ['--yes']),
     await recover(thisHost, [], async () => 'n'),
@@ -67,8 +64,8 @@ it('does not use an outdated snapshot without a confirmation if another node has
     problems: [{ message: expect.stringMatching(`^${latest}: is not here, but vault-0 stored it`) }],
   });
   const planned = await recover(thisHost, ['--dry-run']);
-  expect(planned).toMatchObject({ code: 0, rows: [{ result: 'overwrites the current value' }] });
-  expect(await secretOf(node)).toBe('new');
+  expect(planned).toMatchObject({ code: 0, stderr: expect.stringContaining(`${old}: might be outdated`) });
+  expect(await secretOf(node)).toBeUndefined();
 
   const answers = ['y', 'y'];
   const confirmed = await recover(thisHost, [], async () => answers.pop() ?? '');
@@ -79,42 +76,86 @@ it('does not use an outdated snapshot without a confirmation if another node has
   expect(await secretOf(node)).toBe('old');
 });
 
-const CANNOT_INITIALIZE = 'cannot initialize';
-const MIGHT_BE_OUTDATED = 'another node or destination might have a newer one';
+it('bootstraps a single node unattended from an old snapshot, because no other node can have a newer one', async () => {
+  const [source, server] = await Promise.all([vaultForTest(), emptyVaultForTest()]);
+  const directory = await SnapshotDirectory.create();
+  const host = await ProgramHost.create(source, directory.settings());
+  await host.takeSnapshot();
+  await host.configure({ addr: server.address });
+  host.clock.offsetMs = 20 * HOUR_MS;
 
-it.each([
-  { hoursAgo: 1, message: CANNOT_INITIALIZE },
-  { hoursAgo: 20, message: MIGHT_BE_OUTDATED },
-  { hoursAgo: 20, frequency: '24h', message: CANNOT_INITIALIZE },
-  { hoursAgo: 20, isShared: true, message: CANNOT_INITIALIZE },
-])('bootstraps unattended only if no newer snapshot can be elsewhere: %j', async (testCase) => {
-  const { hoursAgo, frequency = '1h', isShared = false, message } = testCase;
-  const { address: addr } = await startFakeLeader({
-    'sys/seal-status': ok({ ...SEAL_STATUS, initialized: false, sealed: true }),
-  });
-  const fixture = await createCliFixture({ settings: { addr, frequency } });
-  await fixture.put(hoursAgo);
-  const name = nameHoursAgo(hoursAgo);
-  if (isShared) {
-    const bucket = await FakeS3.start();
-    onTestFinished(() => bucket.stop());
-    for (const file of [name, `manifests/${name}.json`])
-      bucket.objects.set(`raft_snapshots/${file}`, await readFile(join(fixture.folderOf('local'), file)));
-    const location = { s3_bucket: 'b', s3_endpoint: bucket.endpoint, s3_force_path_style: true };
-    const aws_storage = { ...location, access_key_id: 'id', secret_access_key: 'key' };
-    await fixture.configure({ local_storage: undefined, aws_storage });
-  }
-  const { problems } = await runJson(fixture, 'bootstrap');
-  expect(problems).toMatchObject([{ message: expect.stringContaining(message) }]);
-  const named = await runJson(fixture, 'bootstrap', '--snapshot', name);
-  expect(named.problems).toMatchObject([{ message: expect.stringContaining(CANNOT_INITIALIZE) }]);
+  expect(await host.run('bootstrap', '--keys', await writeKeys(source, host))).toMatchObject({ code: 0 });
 });
 
-it('only mentions an outdated snapshot if a command changes nothing', async () => {
-  const fixture = await createCliFixture();
-  for (const hoursAgo of [20, 21]) await fixture.put(hoursAgo);
-  const { code, stderr } = await fixture.call(['diff', nameHoursAgo(21)]);
-  expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining(MIGHT_BE_OUTDATED) });
+async function writeKeys(node: VaultNode, host: ProgramHost): Promise<string> {
+  const path = join(host.directory, 'keys');
+  await writeFile(path, node.keys.join('\n'), { mode: 0o600 });
+  return path;
+}
+
+/** Starts a server with `app/secret`, and a host that stores its snapshots in a directory. */
+async function createHost(settings: Settings) {
+  const node = await vaultForTest();
+  await mountSecret(node);
+  await node.write('app/secret', { value: 'old' });
+  const directory = await SnapshotDirectory.create();
+  const host = await ProgramHost.create(node, { ...directory.settings(), ...settings });
+  const recover = ['recover', 'app/secret', '--keys', await writeKeys(node, host)];
+  const loseSecret = () => node.request('DELETE', 'app/secret', undefined, node.rootToken);
+  return { node, directory, host, recover, loseSecret };
+}
+
+it('does not prefer an older snapshot because its clock was fast', async () => {
+  const { node, host, recover, loseSecret } = await createHost({ signing_key: await createSigningKey() });
+  host.clock.offsetMs = 4 * MINUTE_MS;
+  await host.takeSnapshot();
+  host.clock.offsetMs = 0;
+  await node.write('app/secret', { value: 'new' });
+  const latest = await host.takeSnapshot();
+  await loseSecret();
+
+  expect(await host.run(...recover, '--yes')).toMatchObject({
+    code: 5,
+    problems: [{ fix: expect.stringContaining(`add --snapshot ${latest}`) }],
+  });
+  expect(await secretOf(node)).toBeUndefined();
+});
+
+it('stops refusing once a missing snapshot is accepted, even if its manifest is never deleted', async () => {
+  const { directory, host, recover, loseSecret } = await createHost({ retain: 0 });
+  const [, missing] = await host.takeSnapshots(2);
+  await rm(join(directory.path, missing!));
+  await loseSecret();
+  expect(await host.run(...recover, '--yes')).toMatchObject({ code: 5 });
+
+  await host.accept('missing');
+
+  expect(await host.run(...recover, '--yes')).toMatchObject({ code: 0 });
+});
+
+it("searches the old agent's snapshots although they are not signed, but only uses one after a confirmation", async () => {
+  const { node, directory, host, recover, loseSecret } = await createHost({});
+  const withSecret = await host.takeSnapshot();
+  await loseSecret();
+  await host.takeSnapshot();
+  await directory.deleteRecords(/./);
+  await host.loseState();
+  await host.configure({ signing_key: await createSigningKey() });
+  expect(await host.run('restore', '--dry-run')).toMatchObject({ problems: [{ code: 'not_found' }] });
+  await host.takeSnapshot();
+
+  expect(await host.run(...recover, '--yes')).toMatchObject({
+    code: 5,
+    problems: [
+      {
+        message: expect.stringContaining('are not signed'),
+        fix: expect.stringMatching(`anyway, run: .*--snapshot ${withSecret}`),
+      },
+    ],
+  });
+  expect(await secretOf(node)).toBeUndefined();
+  expect(await host.runInteractively(recover, () => 'y')).toMatchObject({ code: 0 });
+  expect(await secretOf(node)).toBe('old');
 });
 
 it.each([

@@ -59,44 +59,37 @@ export function findSignOfClone(
 
   const mightBeOwn = !live || continues(live, manifest);
   // With the same nodes, the running cluster can have overtaken both sides of a break, and so proves nothing.
-  if (
-    live &&
-    mightBeOwn &&
-    !breaks.some((later) => continues(live, later) && continues(live, later.previous))
-  )
-    return undefined;
+  const isAmbiguous =
+    !live || breaks.some((later) => continues(live, later) && continues(live, later.previous));
+  if (mightBeOwn && !isAmbiguous) return undefined;
 
   const addSnapshot = (chosen: string) =>
     `add --snapshot ${chosen} (from ${listed.find((other) => other.name === chosen)?.manifest?.node ?? 'an unknown host'})`;
-  const cloneError = (fact: string, advice: string) =>
-    new SnapshotError('refused', `might be from a clone of this cluster: ${fact}`, {
-      subject: name,
-      advice: `choose a snapshot from a host of this cluster. ${advice}`,
-    });
+  const doubt = (fact: string, advice: string) =>
+    new SnapshotError('refused', fact, { subject: name, advice });
+  const cloneError = (fact: string, alternative = '') =>
+    doubt(
+      `might be from a clone of this cluster: ${fact}`,
+      `choose a snapshot from a host of this cluster. ${alternative}To use this one, ${addSnapshot(name)}`,
+    );
 
   // Only the first break is named. Before a later one, the snapshots can already be from the clone.
   const [firstBreak] = breaks;
-  const useThis = `To use this one, ${addSnapshot(name)}`;
-  if (firstBreak && mightBeOwn && firstBreak.name <= name) {
-    // A clone is made by a bootstrap, too, so only the operator knows which of the two has happened.
-    const fact = `${describeBreak(firstBreak)}, which is normal after a bootstrap`;
-    return new SnapshotError('refused', `${fact}. Otherwise, a clone has stored snapshots here`, {
-      subject: name,
-      advice: `if you have bootstrapped this cluster, ${addSnapshot(name)}. Otherwise, ${addSnapshot(firstBreak.previous.name)}`,
-    });
-  }
-  if (firstBreak) {
-    const useEarlier = `For the data from before that change, ${addSnapshot(firstBreak.previous.name)}`;
+  if (!firstBreak) {
+    // A clone that is ahead causes no break until the running cluster takes its next snapshot.
+    if (!live || live.raft_index >= manifest.raft_index) return undefined;
     return cloneError(
-      describeBreak(firstBreak),
-      firstBreak.name > name ? useThis : `${useEarlier}. ${useThis}`,
+      `its raft index is ${manifest.raft_index}, but this cluster has only reached ${live.raft_index}`,
     );
   }
-  // A clone that is ahead causes no break until the running cluster takes its next snapshot.
-  if (!live || live.raft_index >= manifest.raft_index) return undefined;
-  return cloneError(
-    `its raft index is ${manifest.raft_index}, but this cluster has only reached ${live.raft_index}`,
-    useThis,
+  const fact = describeBreak(firstBreak);
+  if (firstBreak.name > name) return cloneError(fact);
+  const useEarlier = addSnapshot(firstBreak.previous.name);
+  if (!mightBeOwn) return cloneError(fact, `For the data from before that change, ${useEarlier}. `);
+  // A clone is made by a bootstrap, too, so only the operator knows which of the two has happened.
+  return doubt(
+    `${fact}, which is normal after a bootstrap. Otherwise, a clone has stored snapshots here`,
+    `if you have bootstrapped this cluster, ${addSnapshot(name)}. Otherwise, ${useEarlier}`,
   );
 }
 

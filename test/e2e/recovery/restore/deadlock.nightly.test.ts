@@ -148,8 +148,8 @@ itConcurrent(
     await firstLeader.write('app/secret', { value: 'before' });
     // As on most hosts, the configuration has no unseal keys.
     const fixture = await createRecoveryFixture(firstLeader, { recovery: undefined });
-    await fixture.take();
-    const args = ['restore', '--config', fixture.config, '--confirm', await clusterNameOf(firstLeader)];
+    const flags = ['--snapshot', await fixture.take(), '--confirm', await clusterNameOf(firstLeader)];
+    const args = ['restore', '--config', fixture.config, ...flags];
 
     await repeatUntil('deadlock', async () => (await restoreAndFollowAdvice(cluster, args)) === 'deadlocked');
     // The next leader runs autopilot as usual, so in rare cases, it deadlocks, too.

@@ -87,11 +87,11 @@ describe('restore with a three-node cluster', () => {
     await leader.write('app/secret', { value: 'before' });
     const [standby] = await cluster.followers();
     const fixture = await createRecoveryFixture(leader, { addr: standby!.address });
-    await fixture.take();
+    const name = await fixture.take();
     await leader.write('app/secret', { value: 'after' });
 
     const flags = ['restore', '--json', '--config', fixture.config, '--confirm', clusterName];
-    const output = await fixture.call(flags, await logIn());
+    const output = await fixture.call([...flags, '--snapshot', name], await logIn());
     expect(output.code, output.stderr).toBe(0);
     expect(output.summary?.[0]).toContain(`${leader.address}: restored`);
     expect(await secretOf(leader)).toBe('before');

@@ -19,7 +19,7 @@ it('stops a recovery if the leader changes, and then recovers the engine on all 
     await passThrough(exchange);
   });
   const fixture = await createRecoveryFixture(firstLeader, { addr: proxy.address }, { isOperatorRoot: true });
-  await fixture.take();
+  const name = await fixture.take();
   await firstLeader.request('DELETE', 'sys/mounts/ssh', undefined, rootToken);
   const clusterName = await clusterNameOf(firstLeader);
   const args = ['recover', 'ssh/', '--json', '--config', fixture.config, '--confirm', clusterName];
@@ -29,7 +29,7 @@ it('stops a recovery if the leader changes, and then recovers the engine on all 
   const [, leftover] = /disable ([\w-]+)/.exec(stopped.problems[0]!.fix) ?? [];
   await (await cluster.leader()).request('DELETE', `sys/mounts/${leftover}`, undefined, rootToken);
 
-  const done = await fixture.call(args);
+  const done = await fixture.call([...args, '--snapshot', name]);
   expect(done, done.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
   expect(JSON.stringify(done.problems)).not.toContain('standby');
   for (const node of cluster.nodes)
@@ -43,7 +43,7 @@ it('recovers an engine right after a step-down, if only the standbys have sys/ra
   await firstLeader.write('sys/mounts/ssh', { type: 'ssh' });
   await firstLeader.write('ssh/roles/dev', { key_type: 'otp', default_user: 'ada' });
   const fixture = await createRecoveryFixture(firstLeader, {}, { isOperatorRoot: true });
-  await fixture.take();
+  const name = await fixture.take();
   await firstLeader.request('DELETE', 'sys/mounts/ssh', undefined, cluster.rootToken);
   for (const standby of await cluster.followers()) {
     Object.assign(standby.settings, { extraConfig: 'raw_storage_endpoint = true' });
@@ -53,7 +53,7 @@ it('recovers an engine right after a step-down, if only the standbys have sys/ra
   const args = ['recover', 'ssh/', '--json', '--config', fixture.config, '--confirm', clusterName];
 
   await firstLeader.write('sys/step-down');
-  const done = await fixture.call(args);
+  const done = await fixture.call([...args, '--snapshot', name]);
   expect(done, done.stderr).toMatchObject({ code: 0, rows: [{ result: 'recovered' }] });
   expect(done.problems.at(-1)).toMatchObject({
     subject: 'sys/raw',

@@ -252,7 +252,7 @@ export function describeRecoveries(cluster: ProfileCluster): void {
   it('bootstraps an empty server with the same settings, where the daemon works again', async () => {
     const lostHost = await cluster.prepareHost();
     await cluster.writePassword('db', 'latest');
-    await lostHost.take();
+    const { rows } = await lostHost.runAsDaemon('--once');
     // A server that is restored must not reach the source cluster.
     for (const node of cluster.profile.nodes) await node.kill();
     const server = await cluster.profile.startEmptyNode();
@@ -262,7 +262,11 @@ export function describeRecoveries(cluster: ProfileCluster): void {
       local_storage: { path: lostHost.destination },
     });
 
-    expectSuccess(await host.run(['bootstrap', ...(cluster.profile.seal ? [] : ['--keys', host.keys])]));
+    // With several nodes, another node's disk could have a newer snapshot.
+    const choice = cluster.profile.nodes.length > 1 ? ['--snapshot', String(rows[0]?.name)] : [];
+    expectSuccess(
+      await host.run(['bootstrap', ...choice, ...(cluster.profile.seal ? [] : ['--keys', host.keys])]),
+    );
 
     expect(await cluster.readPassword('db', server)).toBe('latest');
     await host.take();

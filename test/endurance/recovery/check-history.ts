@@ -1,134 +1,130 @@
 import { rm } from 'node:fs/promises';
+import { isDeepStrictEqual } from 'node:util';
 import { expect } from 'vitest';
-import { clusterNameOf, type RecoveryOutput } from '../../support/fixtures/recovery-fixture.ts';
+import type { RecoveryOutput } from '../../support/fixtures/recovery-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import type { VaultCluster } from '../../support/servers/vault/cluster.ts';
 import { removeVault, startEmptyVault } from '../../support/servers/vault/vault.ts';
-import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 import { FOLDER, type History, TARGET } from './history.ts';
+import { judge, type Request, type Served, toServed } from './judge.ts';
 import { countBack, Model } from './model.ts';
-import { type Prediction, predict, predictChosen } from './predict.ts';
-import { RealCluster, type Served } from './real-cluster.ts';
+import { RealCluster } from './real-cluster.ts';
 
-const EXIT_REFUSED = 5;
+/** The longest way is a choice, a snapshot despite a gap, and a single secret of the folder. */
+const MAX_COMMANDS = 3;
 
-/** Plays a history on a server, and throws unless its recovery does what the model predicts. */
-export async function checkHistory(node: VaultNode, history: History): Promise<Prediction> {
+/** A command's exit code, and the values that Vault newly serves after it, by the name of the secret. */
+export interface Run {
+  readonly code: number;
+  readonly written: Readonly<Record<string, number>>;
+}
+
+/**
+ * Plays a history, and runs its recovery. As long as a command prints others, this runs one of them, too. Throws
+ * if any of them does something wrong.
+ */
+export async function checkHistory(servers: VaultCluster, history: History): Promise<readonly Run[]> {
   const directory = await scratchDirectory();
-  const cluster = new RealCluster(node, directory, history);
+  const cluster = new RealCluster(servers, directory, history);
   const model = new Model(history, cluster);
   const emptyNode = history.goal === 'bootstrap' ? await startEmptyVault({ nodeId: 'new' }) : undefined;
   try {
     await cluster.prepare();
     for (const step of history.steps) await model.apply(step);
-    expect(await cluster.readServed(), 'what Vault serves before the recovery').toEqual(servedBy(model));
+    expect(await cluster.readServed(), 'what Vault serves before the recovery').toEqual(
+      toServed(model.engines),
+    );
     if (emptyNode) {
       await cluster.replaceServer(emptyNode);
       model.engines = [];
     }
 
-    const args = [...commandFor(model, await clusterNameOf(node)), ...cluster.commonFlags];
-    const prediction = predict(model);
-    const output = await checkCommand(model, cluster, [...args, ...beforeFlag(model, cluster)], prediction);
-    if (prediction.outcome === 'refused') await checkPrintedCommand(model, cluster, args, output);
-    return prediction;
+    const runs: Run[] = [];
+    let args: readonly string[] | undefined = firstCommand(model, cluster);
+    while (args) {
+      expect(runs.length, `commands before: ${args.join(' ')}`).toBeLessThan(MAX_COMMANDS);
+      const { run, printed } = await checkCommand(model, cluster, args, runs.length > 0);
+      runs.push(run);
+      args = countBack(printed.toReversed(), history.choice ?? 0);
+    }
+    return runs;
   } finally {
     if (emptyNode) await removeVault(emptyNode);
     await rm(directory, { recursive: true });
   }
 }
 
-function servedBy({ engines }: Model): Served {
-  const served: Served = {};
-  for (const { mount, secrets } of engines) {
-    served[mount] = {};
-    for (const [name, versions] of secrets) {
-      const { number, state, value } = versions.at(-1)!;
-      served[mount][name] = `v${number}: ${state === 'readable' ? value : state}`;
-    }
-  }
-  return served;
-}
-
-function commandFor({ history, mount }: Model, clusterName: string): readonly string[] {
-  return {
+function firstCommand(model: Model, cluster: RealCluster): readonly string[] {
+  const { history, mount, moments } = model;
+  const command = {
     secret: ['recover', `${mount}${TARGET}`, '--yes'],
     folder: ['recover', `${mount}${FOLDER}`, '--yes'],
-    engine: ['recover', mount, '--yes', '--confirm', clusterName],
-    restore: ['restore', '--confirm', clusterName],
+    engine: ['recover', mount, '--yes', '--confirm', cluster.name],
+    restore: ['restore', '--confirm', cluster.name],
     bootstrap: ['bootstrap'],
   }[history.goal];
+  const moment = history.before === undefined ? undefined : countBack(moments.slice(1), history.before);
+  const before = moment ? ['--before', new Date(moment.startMs + 1).toISOString()] : [];
+  return [...command, ...cluster.flagsFor(model.recoveryHost), ...before];
 }
 
-function beforeFlag({ history: { before } }: Model, { snapshots }: RealCluster): readonly string[] {
-  if (!before) return [];
-  // A snapshot's name has the nanoseconds since 1970, so its first 13 digits are the milliseconds.
-  const takenAtMs = Number(/\d{13}/.exec(countBack(snapshots, before.back)!.name));
-  return ['--before', new Date(before.isIncluded ? takenAtMs + 1 : takenAtMs).toISOString()];
-}
+async function checkCommand(model: Model, cluster: RealCluster, args: readonly string[], isPrinted: boolean) {
+  const request = { ...parseCommand(model, args), isPrinted };
+  const output = await cluster.call(model.recoveryHost, args);
+  const served = await cluster.readServed();
+  const printed = listPrintedCommands(output);
+  const violations = judge(model, request, {
+    code: output.code,
+    served,
+    mentionedPaths: output.problems.flatMap(({ subject }) => subject ?? []),
+    hasPrintedCommand: printed.length > 0,
+  });
+  const moment = (request.moment ?? request.snapshot)?.index;
+  const context = `${args.join(' ')}\n${JSON.stringify({ moment, output, served })}\n`;
+  expect(violations, `${context}${violations.join('\n')}\n`).toEqual([]);
 
-/** Runs a recovery, applies the prediction to the model, and compares the two. */
-async function checkCommand(
-  model: Model,
-  cluster: RealCluster,
-  args: readonly string[],
-  { outcome, source, writes = new Map(), canUndelete }: Prediction,
-): Promise<RecoveryOutput> {
-  const isRollback = args[0] !== 'recover';
-  if (outcome === 'recovered' && isRollback) model.rollBack(source!);
-  if (outcome === 'recovered' && !isRollback) model.addEngine();
-  for (const [name, { value }] of writes) model.addVersion(name, value);
-
-  const output = await cluster.call(args);
-  const context = `"${outcome}" was predicted for: ${args.join(' ')}\n${JSON.stringify(output)}\n`;
-  expect(await cluster.readServed(), `${context}what Vault serves`).toEqual(servedBy(model));
-
-  if (outcome === 'refused' || canUndelete) {
-    expect(
-      output.problems.map(({ code }) => code),
-      context,
-    ).toContain('refused');
-    expect(output.code, context).not.toBe(0);
+  const written = listWritten(toServed(model.engines)[model.mount], served[model.mount]);
+  if (args[0] === 'recover' && !isDeepStrictEqual(served, toServed(model.engines))) {
+    const secondOutput = JSON.stringify(await cluster.call(model.recoveryHost, args));
+    expect(await cluster.readServed(), `${context}after a second run: ${secondOutput}`).toEqual(served);
   }
-  if (outcome === 'not found') expect(output.code, context).not.toBe(0);
-  else if (outcome !== 'nothing to do, with faults')
-    expect(output.code, context).toBe(outcome === 'refused' || canUndelete ? EXIT_REFUSED : 0);
-  if (canUndelete) expect(output.problems.map(({ fix }) => fix).join(), context).toContain('kv undelete');
-  // An engine is reported in a single row, which has no version.
-  if (model.history.kvVersion === 2 && model.history.goal !== 'engine')
-    for (const [name, { number }] of writes)
-      expect(output.rows.find(({ path }) => path === `${model.mount}${name}`)?.version, context).toBe(number);
-
-  if (!isRollback) {
-    const secondOutput = JSON.stringify(await cluster.call(args));
-    expect(await cluster.readServed(), `${context}after a second run: ${secondOutput}`).toEqual(
-      servedBy(model),
-    );
-  }
-  return output;
+  if (request.goal === 'folder' && printed.length > 0) await recordWrites(model, written, served);
+  return { run: { code: output.code, written }, printed };
 }
 
-/** Returns the arguments of the command that continues despite a refusal. */
-function findPrintedCommand({ problems }: RecoveryOutput): readonly string[] | undefined {
-  for (const { fix } of problems) {
-    const [, command] = /run: vault-snapshotd (.+ --snapshot \S+)$/.exec(fix) ?? [];
-    if (command) return command.split(' ');
-  }
-  return undefined;
+function parseCommand(model: Model, args: readonly string[]): Omit<Request, 'isPrinted'> {
+  const valueOf = (flag: string) => (args.includes(flag) ? args[args.indexOf(flag) + 1] : undefined);
+  const name = args[0] === 'recover' ? args[1]!.slice(model.mount.length) : '';
+  const beforeMs = Date.parse(valueOf('--before') ?? '');
+  return {
+    goal: name === '' || name === FOLDER ? model.history.goal : 'secret',
+    name,
+    moment: model.moments.findLast(({ startMs }) => startMs < beforeMs),
+    snapshot: model.snapshots.find((snapshot) => snapshot.name === valueOf('--snapshot')),
+  };
 }
 
-/** The printed command has the same arguments, except that `--snapshot` replaces any `--before`. */
-async function checkPrintedCommand(
-  model: Model,
-  cluster: RealCluster,
-  refusedArgs: readonly string[],
-  refusal: RecoveryOutput,
-): Promise<void> {
-  const context = `the command in the refusal ${JSON.stringify(refusal)}`;
-  const args = findPrintedCommand(refusal) ?? [];
-  expect(args, context).toEqual([...refusedArgs, '--snapshot', expect.any(String)]);
+/** Returns the arguments of each command that the output offers for a time or a snapshot. */
+function listPrintedCommands({ problems }: RecoveryOutput): readonly (readonly string[])[] {
+  return problems.flatMap(({ fix }) => {
+    const [, command] = /run: vault-snapshotd (.+ --(?:before|snapshot) \S+)$/.exec(fix) ?? [];
+    return command ? [command.split(' ')] : [];
+  });
+}
 
-  const index = cluster.snapshots.findIndex(({ name }) => name === args.at(-1));
-  const prediction = predictChosen(model, model.snapshots[index]!);
-  expect(prediction.outcome, context).toBe('recovered');
-  await checkCommand(model, cluster, args, prediction);
+function listWritten(before: Served[string] = {}, after: Served[string] = {}): Run['written'] {
+  const written: Record<string, number> = {};
+  for (const [name, { value }] of Object.entries(after))
+    if (typeof value === 'number' && value !== before[name]?.value) written[name] = value;
+  return written;
+}
+
+/** A folder can get some secrets back, and print a command for another. The model needs them to judge that one. */
+async function recordWrites(model: Model, written: Run['written'], served: Served): Promise<void> {
+  for (const [name, value] of Object.entries(written)) {
+    const current = model.engine!.secrets.get(name)?.at(-1);
+    if (current?.number === served[model.mount]![name]!.number) current.deletedAt = undefined;
+    else model.addVersion(name, value);
+  }
+  await model.addMoment();
 }

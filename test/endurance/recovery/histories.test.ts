@@ -1,132 +1,59 @@
 // This folder tests recoveries against a model, on real servers. history.ts generates what happens, model.ts
-// keeps track of it, and real-cluster.ts does it. predict.ts says what the recovery must do, and
-// check-history.ts compares that with what Vault serves afterwards.
+// keeps track of it, and real-cluster.ts does it. check-history.ts runs the recovery, and judge.ts compares its
+// result with what Vault served at each moment, which it gets from path-history.ts.
 
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { SEED } from '../../support/helpers/seeded-random.ts';
-import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
-import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
-import { checkHistory } from './check-history.ts';
-import { type History, histories, SIBLING, type Step, TARGET } from './history.ts';
-import type { Outcome } from './predict.ts';
+import { startCluster, VaultCluster } from '../../support/servers/vault/cluster.ts';
+import { startVault } from '../../support/servers/vault/vault.ts';
+import { checkHistory, type Run } from './check-history.ts';
+import { EXAMPLES } from './examples.ts';
+import { type History, historiesOn } from './history.ts';
 
 const DEFAULT_COUNT = process.env.VAULT_SNAPSHOTD_TEST_FULL === '1' ? 1000 : 32;
 const HISTORY_COUNT = Number(process.env.VAULT_SNAPSHOTD_TEST_HISTORIES || DEFAULT_COUNT);
-/** Each server plays its own histories, so that one can work while another waits for a restore. */
-const SERVER_COUNT = 4;
+/** Each cluster plays its own histories, so that one can work while another waits for a restore or a failover. */
+const SINGLE_NODE_CLUSTERS = 3;
+const CLUSTER_COUNT = SINGLE_NODE_CLUSTERS + 1;
+const THREE_NODE_HISTORIES = Math.ceil(HISTORY_COUNT / 8);
 /** Each attempt to shrink a failed history plays it again. */
 const MAX_SHRINKS = 40;
-const TIMEOUT_MS = (HISTORY_COUNT + SERVER_COUNT * MAX_SHRINKS) * 20_000;
-
-const write: Step = { kind: 'write', name: TARGET };
-const destroy: Step = { kind: 'destroy', name: TARGET, back: 0 };
-const remove: Step = { kind: 'delete metadata', name: TARGET };
-const snapshot: Step = { kind: 'snapshot' };
-const damagePrevious: Step = {
-  kind: 'fault',
-  fault: 'flipped byte',
-  back: 1,
-  destinations: [0],
-  percent: 50,
-};
-
-/** The expected results are written out, so that the examples also test the model. */
-interface Example extends Partial<History> {
-  readonly steps: readonly Step[];
-  readonly outcome: Outcome;
-  /** The values that the recovery writes. The first write of a history stores 1, the second 2. */
-  readonly values: readonly number[];
-}
-
-const EXAMPLES: Readonly<Record<string, Example>> = {
-  'finds a destroyed version in an earlier snapshot': {
-    steps: [write, write, snapshot, destroy, snapshot],
-    outcome: 'recovered',
-    values: [2],
-  },
-  'refuses if no snapshot has the destroyed version': {
-    steps: [write, snapshot, write, destroy],
-    outcome: 'refused',
-    values: [],
-  },
-  'refuses to skip a damaged snapshot': {
-    steps: [write, snapshot, write, snapshot, remove, snapshot, damagePrevious],
-    outcome: 'refused',
-    values: [],
-  },
-  'uses the intact copy of a damaged snapshot': {
-    destinationCount: 2,
-    steps: [write, snapshot, write, snapshot, remove, snapshot, damagePrevious],
-    outcome: 'recovered',
-    values: [2],
-  },
-  'finds a value that only the safety snapshot has': {
-    steps: [write, snapshot, remove, snapshot, write, { kind: 'restore', back: 0 }],
-    outcome: 'recovered',
-    values: [2],
-  },
-  'fails for a folder if there is no snapshot before the chosen time': {
-    goal: 'folder',
-    before: { back: 0, isIncluded: false },
-    steps: [write, snapshot],
-    outcome: 'not found',
-    values: [],
-  },
-  'follows a moved engine': {
-    steps: [write, snapshot, { kind: 'move' }, remove],
-    outcome: 'recovered',
-    values: [1],
-  },
-  'refuses to recover an engine as empty if a damaged snapshot might have its secrets': {
-    goal: 'engine',
-    steps: [write, snapshot, remove, snapshot, { kind: 'disable' }, damagePrevious],
-    outcome: 'refused',
-    values: [],
-  },
-  'prints a command that works for an engine that was moved and then disabled': {
-    goal: 'engine',
-    steps: [write, snapshot, { kind: 'move' }, write, destroy, snapshot, { kind: 'disable' }],
-    outcome: 'refused',
-    values: [],
-  },
-  'leaves out a secret that was deleted before the rest of its folder': {
-    goal: 'folder',
-    steps: [write, { ...write, name: SIBLING }, snapshot, { ...remove, name: SIBLING }, snapshot, remove],
-    outcome: 'recovered',
-    values: [1],
-  },
-};
+const TIMEOUT_MS = (HISTORY_COUNT + CLUSTER_COUNT * MAX_SHRINKS) * 20_000;
 
 describe('a recovery', () => {
-  let nodes: readonly VaultNode[] = [];
+  /** The last cluster has three nodes. */
+  let clusters: readonly VaultCluster[] = [];
   beforeAll(async () => {
-    nodes = await Promise.all(Array.from({ length: SERVER_COUNT }, () => startVault()));
+    const startSingleNode = async () => new VaultCluster([await startVault()]);
+    clusters = await Promise.all([
+      ...Array.from({ length: SINGLE_NODE_CLUSTERS }, startSingleNode),
+      startCluster(3),
+    ]);
   });
-  afterAll(() => Promise.all(nodes.map(removeVault)));
+  afterAll(() => Promise.all(clusters.map((cluster) => cluster.remove())));
 
-  it.each(Object.entries(EXAMPLES))('%s', async (_, { outcome, values, ...example }) => {
+  it.each(Object.entries(EXAMPLES))('%s', async (_, { runs, ...example }) => {
     const history: History = { kvVersion: 2, destinationCount: 1, goal: 'secret', ...example };
 
-    const prediction = await checkHistory(nodes[0]!, history);
-
-    expect(prediction.outcome).toBe(outcome);
-    expect([...(prediction.writes?.values() ?? [])].map(({ value }) => value)).toEqual(values);
+    expect(await checkHistory(clusters.at(history.threeNodes ? -1 : 0)!, history)).toEqual(runs);
   });
 
   it('writes the right data or nothing after a random history', { timeout: TIMEOUT_MS }, async () => {
     const tally = new Map<string, number>();
-    const playHistories = async (node: VaultNode, index: number) => {
-      const property = fc.asyncProperty(fc.limitShrink(histories, MAX_SHRINKS), async (history) => {
-        const { outcome, canUndelete } = await checkHistory(node, history);
-        const label = `${history.goal}: ${outcome}${canUndelete ? ', shows how to undelete' : ''}`;
+    const playHistories = async (cluster: VaultCluster, index: number) => {
+      const nodeCount = cluster.nodes.length === 1 ? 1 : 3;
+      const histories = fc.limitShrink(historiesOn(nodeCount), MAX_SHRINKS);
+      const property = fc.asyncProperty(histories, async (history) => {
+        const label = describeResult(history, await checkHistory(cluster, history));
         tally.set(label, (tally.get(label) ?? 0) + 1);
       });
-      const numRuns = Math.ceil(HISTORY_COUNT / SERVER_COUNT);
-      await fc.assert(property, { seed: SEED * SERVER_COUNT + index, numRuns, unbiased: true });
+      const singleNodeHistories = Math.ceil((HISTORY_COUNT - THREE_NODE_HISTORIES) / SINGLE_NODE_CLUSTERS);
+      const numRuns = nodeCount === 1 ? singleNodeHistories : THREE_NODE_HISTORIES;
+      await fc.assert(property, { seed: SEED * CLUSTER_COUNT + index, numRuns, unbiased: true });
     };
 
-    const results = await Promise.allSettled(nodes.map(playHistories));
+    const results = await Promise.allSettled(clusters.map(playHistories));
 
     const lines = [...tally.keys()]
       .sort()
@@ -138,3 +65,10 @@ describe('a recovery', () => {
     expect([...tally.keys()].join()).toContain('recovered');
   });
 });
+
+function describeResult({ threeNodes, goal }: History, runs: readonly Run[]): string {
+  const hasWritten = runs.some(({ written }) => Object.keys(written).length > 0);
+  const success = hasWritten ? 'recovered' : 'no value to write';
+  const result = runs.at(-1)!.code === 0 ? success : 'failed';
+  return `${threeNodes ? '3 nodes' : '1 node'}, ${goal}: ${result}${runs.length > 1 ? ', after a printed command' : ''}`;
+}

@@ -10,9 +10,10 @@ export const FOLDER = 'team/';
 /** The secret that the recovery of a single secret asks for. */
 export const TARGET = 'team/db';
 export const SIBLING = 'team/api';
+export const THIRD = 'team/former';
 /** This name begins like the folder's, but is outside of it. */
 const OUTSIDER = 'teams';
-export const SECRET_NAMES = [TARGET, SIBLING, OUTSIDER];
+export const SECRET_NAMES = [TARGET, SIBLING, THIRD, OUTSIDER];
 
 const FILE_FAULTS = [
   'flipped byte',
@@ -23,13 +24,13 @@ const FILE_FAULTS = [
   'manifest deleted',
   'manifest garbage',
 ] as const;
-export type FileFault = (typeof FILE_FAULTS)[number];
+type FileFault = (typeof FILE_FAULTS)[number];
 
 /** `back` counts versions or snapshots from the latest one, which is 0. It wraps around. */
 export type Step =
-  | { readonly kind: 'write' | 'soft delete' | 'delete metadata'; readonly name: string }
+  | { readonly kind: 'write' | 'soft delete' | 'undelete' | 'purge'; readonly name: string }
   | { readonly kind: 'destroy'; readonly name: string; readonly back: number }
-  | { readonly kind: 'enable' | 'disable' | 'snapshot' }
+  | { readonly kind: 'enable' | 'disable' | 'snapshot' | 'failover' }
   /** After `move`, later steps follow the engine. After `move aside`, they use a new one at the old path. */
   | { readonly kind: 'move' | 'move aside' }
   | { readonly kind: 'restore'; readonly back: number }
@@ -52,8 +53,12 @@ export interface History {
   readonly destinationCount: 1 | 2;
   readonly steps: readonly Step[];
   readonly goal: Goal;
-  /** Sets `--before` to the time of a snapshot, or to one millisecond later, which includes that snapshot. */
-  readonly before?: { readonly back: number; readonly isIncluded: boolean } | undefined;
+  /** Sets `--before` to a moment, counted from the present. Each change and each snapshot begins a moment. */
+  readonly before?: number | undefined;
+  /** If a command prints several others, this says which one is run. It wraps around. */
+  readonly choice?: number;
+  /** With this, the cluster has three nodes with their own disks, and the recovery runs on this one. */
+  readonly threeNodes?: 'leader' | 'former leader' | 'standby' | undefined;
 }
 
 function weighted<const Value>(...choices: readonly (readonly [number, Value | fc.Arbitrary<Value>])[]) {
@@ -78,7 +83,7 @@ const sometimes = (period: number, steps: fc.Arbitrary<Step | Steps>) =>
     { weight: 1, arbitrary: steps },
   );
 
-const name = weighted<string>([7, TARGET], [3, SIBLING], [1, OUTSIDER]);
+const name = weighted<string>([7, TARGET], [3, SIBLING], [1, THIRD], [1, OUTSIDER]);
 const back = weighted<number>([6, 0], [3, 1], [1, fc.nat(9)]);
 const write = fc.record({ kind: fc.constant('write'), name });
 const restore = fc.record({ kind: fc.constant('restore'), back });
@@ -86,7 +91,8 @@ const restore = fc.record({ kind: fc.constant('restore'), back });
 const change = weighted<Step>(
   [10, write],
   [3, fc.record({ kind: fc.constant('soft delete'), name })],
-  [6, fc.record({ kind: fc.constant('delete metadata'), name })],
+  [1, fc.record({ kind: fc.constant('undelete'), name })],
+  [6, fc.record({ kind: fc.constant('purge'), name })],
   [5, fc.record({ kind: fc.constant('destroy'), name, back })],
   [2, { kind: 'move' }],
   [1, { kind: 'move aside' }],
@@ -103,21 +109,31 @@ const fault = fc.record({
 const garbleCatalog = fc.record({ kind: fc.constant('garble catalog'), destination: fc.nat(1) });
 
 /** A round ends with a snapshot, or with a restore, which takes two. */
-const round = sequence(
-  fc.array(change, { minLength: 1, maxLength: 2 }),
-  sometimes(2, write),
-  weighted<Step>([6, { kind: 'snapshot' }], [1, restore]),
-  sometimes(12, fault),
-);
+const round = (failover: fc.Arbitrary<Step | Steps>) =>
+  sequence(
+    fc.array(change, { minLength: 1, maxLength: 2 }),
+    sometimes(2, write),
+    failover,
+    weighted<Step>([6, { kind: 'snapshot' }], [1, restore]),
+    sometimes(12, fault),
+  );
 
-const deleteTarget: Step = { kind: 'delete metadata', name: TARGET };
+const deletionOf = (secretName: string) =>
+  fc.constantFrom<Step>(
+    { kind: 'purge', name: secretName },
+    { kind: 'soft delete', name: secretName },
+    { kind: 'destroy', name: secretName, back: 0 },
+  );
+
+const deleteTarget: Step = { kind: 'purge', name: TARGET };
 const secretLoss = weighted<Steps>(
   [7, [deleteTarget]],
   [4, [{ kind: 'destroy', name: TARGET, back: 0 }]],
-  [1, [{ kind: 'soft delete', name: TARGET }]],
+  [2, [{ kind: 'soft delete', name: TARGET }]],
   [1, [{ kind: 'disable' }]],
   // A restore can also lose a secret: one that was created after the snapshot.
   [2, sequence(fc.constant([deleteTarget, { kind: 'snapshot' }]), write, restore)],
+  [3, [{ kind: 'write', name: TARGET }]],
   [1, []],
 );
 
@@ -126,8 +142,7 @@ const LOSSES: Readonly<Record<Goal, fc.Arbitrary<Steps>>> = {
   secret: sequence(secretLoss, fc.constant({ kind: 'enable' })),
   folder: sequence(
     weighted<Steps>(
-      [3, [deleteTarget, { kind: 'delete metadata', name: SIBLING }]],
-      [1, [deleteTarget, { kind: 'soft delete', name: SIBLING }]],
+      [5, sequence(deletionOf(TARGET), deletionOf(SIBLING), sometimes(2, deletionOf(THIRD)))],
       [2, secretLoss],
     ),
     fc.constant({ kind: 'enable' }),
@@ -137,29 +152,45 @@ const LOSSES: Readonly<Record<Goal, fc.Arbitrary<Steps>>> = {
   bootstrap: fc.constant([]),
 };
 
-function historiesFor(goal: Goal): fc.Arbitrary<History> {
+function historiesFor(goal: Goal, nodeCount: 1 | 3): fc.Arbitrary<History> {
+  const failover = nodeCount === 3 ? sometimes(4, fc.constant({ kind: 'failover' })) : fc.constant([]);
+  const writeFolder = fc.constant<Steps>([SIBLING, THIRD].map((name) => ({ kind: 'write', name })));
   return fc.record({
     kvVersion: weighted<1 | 2>([4, 2], [1, 1]),
     destinationCount: weighted<1 | 2>([4, 1], [1, 2]),
     steps: sequence(
+      goal === 'folder' ? writeFolder : fc.constant([]),
       fc.array(write, { minLength: 1, maxLength: 4 }),
       fc.constant({ kind: 'snapshot' }),
-      fc.array(round, { minLength: 1, maxLength: 3 }).map((rounds) => rounds.flat()),
-      sometimes(5, change),
+      fc.array(round(failover), { minLength: 1, maxLength: 3 }).map((rounds) => rounds.flat()),
+      sometimes(3, change),
       LOSSES[goal],
+      failover,
       sometimes(2, fc.constant({ kind: 'snapshot' })),
-      sometimes(3, fc.array(fault, { minLength: 1, maxLength: 2 })),
+      sometimes(4, fc.array(fault, { minLength: 1, maxLength: 2 })),
       sometimes(25, garbleCatalog),
     ),
     goal: fc.constant(goal),
-    before: weighted<History['before']>([4, undefined], [1, fc.record({ back, isIncluded: fc.boolean() })]),
+    before: weighted<number | undefined>(
+      [4, undefined],
+      [3, fc.integer({ min: 1, max: 5 })],
+      [1, fc.nat(20)],
+    ),
+    choice: fc.nat(3),
+    threeNodes:
+      nodeCount === 3
+        ? weighted<History['threeNodes']>([4, 'leader'], [2, 'former leader'], [1, 'standby'])
+        : fc.constant(undefined),
   });
 }
 
-export const histories = weighted<History>(
-  [24, historiesFor('secret')],
-  [12, historiesFor('folder')],
-  [8, historiesFor('engine')],
-  [5, historiesFor('restore')],
-  [1, historiesFor('bootstrap')],
-);
+export function historiesOn(nodeCount: 1 | 3): fc.Arbitrary<History> {
+  return weighted<History>(
+    [20, historiesFor('secret', nodeCount)],
+    [18, historiesFor('folder', nodeCount)],
+    [7, historiesFor('engine', nodeCount)],
+    [4, historiesFor('restore', nodeCount)],
+    // A server that is bootstrapped from three running nodes would forward its requests to them.
+    [nodeCount === 1 ? 1 : 0, historiesFor('bootstrap', nodeCount)],
+  );
+}

@@ -1,14 +1,18 @@
-// The model knows what Vault holds, what each snapshot has seen, and which copies are still intact. Each write
-// stores the next integer, so a higher value was written later. Nothing here comes from src/.
+// The model knows what Vault held at each moment, at which moments a snapshot was taken, and which copies are
+// still intact. Each write stores the next integer. Nothing here comes from src/.
 
-import type { FaultStep, FileFault, History, Step } from './history.ts';
+import type { FaultStep, History, Step } from './history.ts';
 
 export const MOUNTS = ['one/', 'two/', 'three/'] as const;
 
 export interface Version {
   readonly number: number;
   readonly value: number;
-  state: 'readable' | 'deleted' | 'destroyed';
+  /** The index of the moment that began with this write. It identifies the version. */
+  readonly writtenAt: number;
+  /** The index of the moment that began with its soft deletion. Undeleting the version erases it. */
+  deletedAt?: number | undefined;
+  isDestroyed?: true;
 }
 
 export interface ModelEngine {
@@ -19,40 +23,68 @@ export interface ModelEngine {
   readonly secrets: Map<string, Version[]>;
 }
 
-export interface ModelSnapshot {
+/** What Vault held from one change or snapshot until the next. */
+export interface Moment {
   readonly index: number;
+  /** Any later time names this moment, until the next one begins. */
+  readonly startMs: number;
   readonly engines: readonly ModelEngine[];
+}
+
+export interface ModelSnapshot extends Moment {
+  readonly name: string;
+  /** The node on whose disk the snapshot is. */
+  readonly host: number;
   /** The path that the steps used at the time. */
   readonly mount: string;
-  /** The state of each copy, by the number of its destination. */
-  readonly copies: Map<number, FileFault | 'intact'>;
+  /** The numbers of the destinations at which no fault has touched the snapshot. */
+  readonly intactCopies: Set<number>;
   /** Only a safety snapshot has this: the snapshot that was restored right after it. */
   readonly restored: ModelSnapshot | undefined;
 }
 
-/** The real cluster, on which the model repeats each step. Snapshots are identified by their index. */
+export interface TakenSnapshot {
+  readonly name: string;
+  readonly takenAtMs: number;
+  readonly destinations: readonly number[];
+}
+
+/** The real cluster, on which the model repeats each step. */
 export interface Actions {
+  /** The number of the node that leads. */
+  readonly leader: number;
+  /** Returns the current time, and makes sure that nothing else happens in the millisecond after it. */
+  markTime(): Promise<number>;
   enable(mount: string): Promise<void>;
   disable(mount: string): Promise<void>;
   move(from: string, to: string): Promise<void>;
   write(mount: string, name: string, value: number): Promise<void>;
-  softDelete(mount: string, name: string): Promise<void>;
-  destroy(mount: string, name: string, version: number): Promise<void>;
-  deleteMetadata(mount: string, name: string): Promise<void>;
-  takeSnapshot(): Promise<void>;
-  restore(index: number): Promise<void>;
-  destinationsOf(index: number): readonly number[];
-  damage(index: number, destination: number, step: FaultStep): Promise<void>;
-  garbleCatalog(destination: number): Promise<void>;
+  changeVersion(
+    how: 'delete' | 'undelete' | 'destroy',
+    mount: string,
+    name: string,
+    version: number,
+  ): Promise<void>;
+  purge(mount: string, name: string): Promise<void>;
+  stepDown(): Promise<void>;
+  takeSnapshot(): Promise<TakenSnapshot>;
+  /** Returns the snapshots from right before and right after the restore. */
+  restore(name: string): Promise<readonly [TakenSnapshot, TakenSnapshot]>;
+  damage(snapshot: ModelSnapshot, destination: number, step: FaultStep): Promise<void>;
+  garbleCatalog(host: number, destination: number): Promise<void>;
 }
 
 export class Model {
   readonly history: History;
+  /** The first moment is the empty cluster, and the last one is the present. */
+  readonly moments: Moment[] = [{ index: 0, startMs: 0, engines: [] }];
   readonly snapshots: ModelSnapshot[] = [];
   engines: ModelEngine[] = [];
   /** The path that the steps and the recovery use. */
   mount: string = MOUNTS[0];
-  isCatalogReadable = true;
+  hasFaults = false;
+  /** The node that led before the last failover, if there was any. */
+  formerLeader: number | undefined;
   readonly #actions: Actions;
   #lastValue = 0;
   #lastEngineId = 0;
@@ -66,13 +98,13 @@ export class Model {
     return this.engines.find(({ mount }) => mount === this.mount);
   }
 
-  /** The oldest snapshots at a destination need no manifest, because another backup tool could have taken them. */
-  isUsable(snapshot: ModelSnapshot): boolean {
-    const older = this.snapshots.slice(0, snapshot.index);
-    for (const [destination, state] of snapshot.copies)
-      if (state === 'manifest deleted' && !older.some((other) => hasFileAndManifest(other, destination)))
-        return true;
-    return isIntact(snapshot);
+  /** The node on which the recovery runs. */
+  get recoveryHost(): number {
+    const { leader } = this.#actions;
+    const [standby, otherStandby] = [0, 1, 2]
+      .filter((host) => host !== leader)
+      .sort((a, b) => Number(b === this.formerLeader) - Number(a === this.formerLeader));
+    return { leader, 'former leader': standby!, standby: otherStandby! }[this.history.threeNodes ?? 'leader'];
   }
 
   async apply(step: Step): Promise<void> {
@@ -80,54 +112,57 @@ export class Model {
       case 'enable':
         return await this.#enable();
       case 'disable':
+        await this.#actions.disable(this.mount);
         this.engines = this.engines.filter(({ mount }) => mount !== this.mount);
-        return await this.#actions.disable(this.mount);
+        return await this.addMoment();
       case 'move':
       case 'move aside':
         return await this.#move(step.kind);
       case 'write':
         await this.#enable();
-        this.addVersion(step.name, ++this.#lastValue);
-        return await this.#actions.write(this.mount, step.name, this.#lastValue);
+        await this.#actions.write(this.mount, step.name, ++this.#lastValue);
+        this.addVersion(step.name, this.#lastValue);
+        return await this.addMoment();
       case 'soft delete':
+      case 'undelete':
       case 'destroy':
-      case 'delete metadata':
-        return await this.#delete(step);
+      case 'purge':
+        return await this.#changeSecret(step);
+      case 'failover':
+        if (!this.history.threeNodes) return;
+        this.formerLeader = this.#actions.leader;
+        return await this.#actions.stepDown();
       case 'snapshot':
-        await this.#actions.takeSnapshot();
-        return this.#addSnapshot();
+        return this.#addSnapshot(await this.#actions.takeSnapshot());
       case 'restore':
         return await this.#restore(step.back);
       case 'fault':
         return await this.#damage(step);
       case 'garble catalog':
-        this.isCatalogReadable = false;
-        return await this.#actions.garbleCatalog(step.destination % this.history.destinationCount);
+        return await this.#garbleCatalog(step.destination % this.history.destinationCount);
     }
   }
 
-  /** Records that an engine was enabled, unless there already is one. */
-  addEngine(): void {
-    if (!this.engine) this.engines.push({ id: ++this.#lastEngineId, mount: this.mount, secrets: new Map() });
-  }
-
-  /** Records a write. */
+  /** Records a write. It becomes part of the next moment. */
   addVersion(name: string, value: number): void {
     const { secrets } = this.engine!;
     const kept = this.history.kvVersion === 2 ? (secrets.get(name) ?? []) : [];
-    secrets.set(name, [...kept, { number: kept.length + 1, value, state: 'readable' }]);
+    secrets.set(name, [...kept, { number: kept.length + 1, value, writtenAt: this.moments.length }]);
   }
 
-  /** Records that all data was replaced by a snapshot's. */
-  rollBack(snapshot: ModelSnapshot): void {
-    this.engines = structuredClone([...snapshot.engines]);
-    this.mount = snapshot.mount;
+  async addMoment(): Promise<void> {
+    this.moments.push(this.#toMoment(await this.#actions.markTime()));
+  }
+
+  #toMoment(startMs: number): Moment {
+    return { index: this.moments.length, startMs, engines: structuredClone(this.engines) };
   }
 
   async #enable(): Promise<void> {
     if (this.engine) return;
-    this.addEngine();
     await this.#actions.enable(this.mount);
+    this.engines.push({ id: ++this.#lastEngineId, mount: this.mount, secrets: new Map() });
+    await this.addMoment();
   }
 
   async #move(kind: 'move' | 'move aside'): Promise<void> {
@@ -137,64 +172,87 @@ export class Model {
     await this.#actions.move(engine.mount, freeMount);
     engine.mount = freeMount;
     if (kind === 'move') this.mount = freeMount;
+    await this.addMoment();
   }
 
-  async #delete(step: Extract<Step, { name: string }>): Promise<void> {
-    const { name } = step;
+  async #changeSecret(step: Extract<Step, { name: string }>): Promise<void> {
+    const { kind, name } = step;
     const versions = this.engine?.secrets.get(name);
     if (!versions) return;
-    // KV version 1 has only one kind of deletion.
-    if (step.kind === 'delete metadata' || this.history.kvVersion === 1) {
+    const version = countBack(versions, step.kind === 'destroy' ? step.back : 0)!;
+    if (kind === 'undelete') {
+      if (!isDeleted(version)) return;
+      await this.#actions.changeVersion('undelete', this.mount, name, version.number);
+      version.deletedAt = undefined;
+    } else if (kind === 'purge' || this.history.kvVersion === 1) {
+      // KV version 1 has only one kind of deletion.
+      await this.#actions.purge(this.mount, name);
       this.engine!.secrets.delete(name);
-      await this.#actions.deleteMetadata(this.mount, name);
-    } else if (step.kind === 'destroy') {
-      const version = countBack(versions, step.back)!;
-      version.state = 'destroyed';
-      await this.#actions.destroy(this.mount, name, version.number);
-    } else if (versions.at(-1)!.state === 'readable') {
-      versions.at(-1)!.state = 'deleted';
-      await this.#actions.softDelete(this.mount, name);
+    } else if (kind === 'destroy') {
+      await this.#actions.changeVersion('destroy', this.mount, name, version.number);
+      version.isDestroyed = true;
+    } else {
+      if (!isServed(version)) return;
+      await this.#actions.changeVersion('delete', this.mount, name, version.number);
+      version.deletedAt = this.moments.length;
     }
+    await this.addMoment();
   }
 
-  #addSnapshot(restored?: ModelSnapshot): void {
-    const index = this.snapshots.length;
-    this.snapshots.push({
-      index,
-      engines: structuredClone(this.engines),
+  #addSnapshot({ name, takenAtMs, destinations }: TakenSnapshot, restored?: ModelSnapshot): void {
+    const snapshot = {
+      ...this.#toMoment(takenAtMs),
+      name,
+      host: this.#actions.leader,
       mount: this.mount,
-      copies: new Map(this.#actions.destinationsOf(index).map((destination) => [destination, 'intact'])),
+      intactCopies: new Set(destinations),
       restored,
-    });
+    };
+    this.moments.push(snapshot);
+    this.snapshots.push(snapshot);
   }
 
   async #restore(back: number): Promise<void> {
-    const snapshot = countBack(this.snapshots.filter(isIntact), back);
+    const usable = this.snapshots.filter((snapshot) => isIntactOn(snapshot, this.#actions.leader));
+    const snapshot = countBack(usable, back);
     if (!snapshot) return;
-    await this.#actions.restore(snapshot.index);
-    this.#addSnapshot(snapshot);
-    this.rollBack(snapshot);
-    this.#addSnapshot();
+    const [safetySnapshot, nextSnapshot] = await this.#actions.restore(snapshot.name);
+    this.#addSnapshot(safetySnapshot, snapshot);
+    this.engines = structuredClone([...snapshot.engines]);
+    this.mount = snapshot.mount;
+    this.#addSnapshot(nextSnapshot);
   }
 
   async #damage(step: FaultStep): Promise<void> {
     const snapshot = countBack(this.snapshots, step.back);
-    if (!snapshot || (step.fault === 'replaced by older' && snapshot.index === 0)) return;
+    if (!snapshot || (step.fault === 'replaced by older' && snapshot === this.snapshots[0])) return;
     for (const number of step.destinations) {
       const destination = number % this.history.destinationCount;
-      if (snapshot.copies.get(destination) !== 'intact') continue;
-      snapshot.copies.set(destination, step.fault);
-      await this.#actions.damage(snapshot.index, destination, step);
+      if (!snapshot.intactCopies.delete(destination)) continue;
+      this.hasFaults = true;
+      await this.#actions.damage(snapshot, destination, step);
     }
+  }
+
+  async #garbleCatalog(destination: number): Promise<void> {
+    const latest = this.snapshots.at(-1);
+    if (!latest) return;
+    this.hasFaults = true;
+    await this.#actions.garbleCatalog(latest.host, destination);
   }
 }
 
-const isIntact = ({ copies }: ModelSnapshot) => [...copies.values()].includes('intact');
+export function isServed(version: Version | undefined): version is Version {
+  return version !== undefined && !version.isDestroyed && version.deletedAt === undefined;
+}
 
-function hasFileAndManifest({ copies }: ModelSnapshot, destination: number): boolean {
-  return !['deleted', 'deleted with manifest', 'manifest deleted', undefined].includes(
-    copies.get(destination),
-  );
+/** Whether the version is soft-deleted, so that Vault still has its value. */
+export function isDeleted(version: Version | undefined): boolean {
+  return version?.deletedAt !== undefined && !version.isDestroyed;
+}
+
+export function isIntactOn(snapshot: ModelSnapshot, host: number): boolean {
+  return snapshot.host === host && snapshot.intactCopies.size > 0;
 }
 
 export function countBack<Item>(items: readonly Item[], back: number): Item | undefined {

@@ -1,16 +1,16 @@
 import { existsSync } from 'node:fs';
-import { readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { expect } from 'vitest';
 import { run } from '../../../src/cli/run.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 import { clusterNameOf, type RecoveryOutput } from '../../support/fixtures/recovery-fixture.ts';
+import type { VaultCluster } from '../../support/servers/vault/cluster.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 import { type FaultStep, type History, SECRET_NAMES } from './history.ts';
-import { type Actions, MOUNTS } from './model.ts';
-
-/** For each engine, the current version of each secret, such as `v2: 17` or `v2: destroyed`. */
-export type Served = Record<string, Record<string, string>>;
+import type { Served } from './judge.ts';
+import { type Actions, MOUNTS, type ModelSnapshot, type TakenSnapshot } from './model.ts';
 
 interface VersionedSecret {
   readonly data: { readonly value: number } | null;
@@ -19,47 +19,65 @@ interface VersionedSecret {
 
 const GARBAGE = '{"record": \u0000';
 
-/** A real server, and a host with local destinations that runs commands in this process. */
+/** Real servers, each with a host that has its own local destinations, and runs commands in this process. */
 export class RealCluster implements Actions {
-  /** The snapshots that the steps have taken, oldest first, with their original bytes. */
-  readonly snapshots: { readonly name: string; readonly bytes: Buffer }[] = [];
+  leader = 0;
+  name = '';
+  /** The original bytes of the snapshots that the steps have taken, oldest first. */
+  readonly #snapshots = new Map<string, Buffer>();
+  readonly #servers: VaultCluster;
   readonly #directory: string;
   readonly #destinations: readonly string[];
   readonly #isVersioned: boolean;
-  #node: VaultNode;
+  #nodes: readonly VaultNode[];
   #hasFaults = false;
 
-  constructor(node: VaultNode, directory: string, { kvVersion, destinationCount }: History) {
-    this.#node = node;
+  constructor(servers: VaultCluster, directory: string, { kvVersion, destinationCount }: History) {
+    this.#servers = servers;
+    this.#nodes = servers.nodes;
     this.#directory = directory;
-    this.#destinations = ['first', 'second'].slice(0, destinationCount).map((name) => join(directory, name));
+    this.#destinations = ['first', 'second'].slice(0, destinationCount);
     this.#isVersioned = kvVersion === 2;
   }
 
-  /** Writes the configuration, and removes the engines of the previous history from the server. */
+  get #node(): VaultNode {
+    return this.#nodes[this.leader]!;
+  }
+
+  /** Writes the configurations, and removes the engines of the previous history from the servers. */
   async prepare(): Promise<void> {
-    await this.#configure();
+    this.leader = this.#nodes.indexOf(await this.#servers.leader());
+    this.name = await clusterNameOf(this.#node);
+    for (const host of this.#nodes.keys()) await this.#configure(host);
     for (const mount of await this.#readMounts()) await this.disable(mount);
   }
 
   /** Continues on an empty server and a new host. Only the destinations and the keys survive. */
   async replaceServer(emptyNode: VaultNode): Promise<void> {
     emptyNode.adopt(this.#node);
-    this.#node = emptyNode;
-    await rm(this.#pathOf('state'), { recursive: true });
-    await this.#configure();
+    this.#nodes = [emptyNode];
+    await rm(this.#pathOf(0, 'state'), { recursive: true, force: true });
+    await this.#configure(0);
   }
 
-  get commonFlags(): readonly string[] {
-    return ['--json', '--config', this.#pathOf('recovery.json')];
+  flagsFor(host: number): readonly string[] {
+    return ['--json', '--config', this.#pathOf(host, 'recovery.json')];
   }
 
   /** Unlike `RecoveryFixture.call`, this does not look for leftover processes, which is expensive. */
-  async call(argv: readonly string[]): Promise<RecoveryOutput> {
+  async call(host: number, argv: readonly string[]): Promise<RecoveryOutput> {
     const env = { VAULT_TOKEN: this.#node.adminToken };
-    const host = new FakeHost({ argv, env, homeDirectory: this.#directory, logger: this.#pathOf('logger') });
-    const code = await run(host);
-    return { rows: [], problems: [], ...JSON.parse(host.stdout || '{}'), code, stderr: host.stderr };
+    const logger = this.#pathOf(host, 'logger');
+    const fakeHost = new FakeHost({ argv, env, homeDirectory: this.#pathOf(host), logger });
+    const code = await run({ ...fakeHost, hostname: `vault-${host}` });
+    return { rows: [], problems: [], ...JSON.parse(fakeHost.stdout || '{}'), code, stderr: fakeHost.stderr };
+  }
+
+  /** The times in Vault's metadata come from the real clock, so the model has to use it, too. */
+  async markTime(): Promise<number> {
+    const timeMs = Date.now();
+    while (Date.now() <= timeMs + 1) await setImmediate();
+    return timeMs;
   }
 
   async readServed(): Promise<Served> {
@@ -102,36 +120,39 @@ export class RealCluster implements Actions {
     else await this.#node.write(`${mount}${name}`, { value });
   }
 
-  async softDelete(mount: string, name: string): Promise<void> {
-    await this.#send('DELETE', `${mount}data/${name}`);
+  async changeVersion(how: string, mount: string, name: string, version: number): Promise<void> {
+    await this.#node.write(`${mount}${how}/${name}`, { versions: [version] });
   }
 
-  async destroy(mount: string, name: string, version: number): Promise<void> {
-    await this.#node.write(`${mount}destroy/${name}`, { versions: [version] });
-  }
-
-  async deleteMetadata(mount: string, name: string): Promise<void> {
+  async purge(mount: string, name: string): Promise<void> {
     await this.#send('DELETE', this.#isVersioned ? `${mount}metadata/${name}` : `${mount}${name}`);
   }
 
-  async takeSnapshot(): Promise<void> {
-    await this.#addSnapshots(1, ['--once', '--json', '--config', this.#pathOf('snapshot.json')]);
+  async stepDown(): Promise<void> {
+    this.leader = this.#nodes.indexOf(await this.#servers.stepDown());
+    await this.#readMounts();
   }
 
-  async restore(index: number): Promise<void> {
-    const flags = ['--snapshot', this.snapshots[index]!.name, '--confirm', await clusterNameOf(this.#node)];
-    await this.#addSnapshots(2, ['restore', ...this.commonFlags, ...flags]);
+  async takeSnapshot(): Promise<TakenSnapshot> {
+    const config = this.#pathOf(this.leader, 'snapshot.json');
+    const [snapshot] = await this.#addSnapshots(1, ['--once', '--json', '--config', config]);
+    return snapshot!;
   }
 
-  destinationsOf(index: number): readonly number[] {
-    const { name } = this.snapshots[index]!;
-    return this.#destinations.flatMap((path, number) => (existsSync(join(path, name)) ? [number] : []));
+  async restore(name: string): Promise<readonly [TakenSnapshot, TakenSnapshot]> {
+    const flags = [...this.flagsFor(this.leader), '--snapshot', name, '--confirm', this.name];
+    const [before, after] = await this.#addSnapshots(2, ['restore', ...flags]);
+    return [before!, after!];
   }
 
-  async damage(index: number, destination: number, { fault, percent }: FaultStep): Promise<void> {
-    const { name, bytes } = this.snapshots[index]!;
-    const file = join(this.#destinations[destination]!, name);
-    const manifest = join(this.#destinations[destination]!, 'manifests', `${name}.json`);
+  async damage(
+    { name, host }: ModelSnapshot,
+    destination: number,
+    { fault, percent }: FaultStep,
+  ): Promise<void> {
+    const bytes = this.#snapshots.get(name)!;
+    const file = this.#pathOf(host, this.#destinations[destination]!, name);
+    const manifest = this.#pathOf(host, this.#destinations[destination]!, 'manifests', `${name}.json`);
     const offset = Math.floor((bytes.length * percent) / 100);
     this.#hasFaults = true;
     switch (fault) {
@@ -144,8 +165,10 @@ export class RealCluster implements Actions {
       case 'deleted with manifest':
         await rm(file);
         return await rm(manifest);
-      case 'replaced by older':
-        return await writeFile(file, this.snapshots[index - 1]!.bytes);
+      case 'replaced by older': {
+        const originals = [...this.#snapshots.values()];
+        return await writeFile(file, originals[originals.indexOf(bytes) - 1]!);
+      }
       case 'manifest deleted':
         return await rm(manifest);
       case 'manifest garbage':
@@ -153,46 +176,53 @@ export class RealCluster implements Actions {
     }
   }
 
-  async garbleCatalog(destination: number): Promise<void> {
-    const folder = join(this.#destinations[destination]!, 'manifests');
+  async garbleCatalog(host: number, destination: number): Promise<void> {
+    const folder = this.#pathOf(host, this.#destinations[destination]!, 'manifests');
     for (const name of await readdir(folder))
       if (name.startsWith('catalog-')) await writeFile(join(folder, name), GARBAGE);
   }
 
-  #pathOf(name: string): string {
-    return join(this.#directory, name);
+  #pathOf(host: number, ...names: readonly string[]): string {
+    return join(this.#directory, `host-${host}`, ...names);
   }
 
-  async #configure(): Promise<void> {
+  async #configure(host: number): Promise<void> {
+    const pathOf = (name: string) => this.#pathOf(host, name);
     const daemonSettings = {
-      addr: this.#node.address,
+      addr: this.#nodes[host]!.address,
       token: this.#node.daemonToken,
-      spool_path: this.#pathOf('state'),
-      local_storage: this.#destinations.map((path, number) => ({ name: `disk-${number}`, path })),
+      spool_path: pathOf('state'),
+      local_storage: this.#destinations.map((name) => ({ name, path: pathOf(name) })),
     };
     const recoverySettings = {
-      base: this.#pathOf('snapshot.json'),
-      recovery: { shares: [{ file: this.#pathOf('keys') }] },
+      base: pathOf('snapshot.json'),
+      recovery: { shares: [{ file: pathOf('keys') }] },
     };
-    await writeFile(this.#pathOf('snapshot.json'), JSON.stringify(daemonSettings), { mode: 0o600 });
-    await writeFile(this.#pathOf('recovery.json'), JSON.stringify(recoverySettings), { mode: 0o600 });
-    await writeFile(this.#pathOf('keys'), this.#node.keys.join('\n'), { mode: 0o600 });
-    await writeFile(this.#pathOf('logger'), '#!/bin/sh\nexec /bin/cat > /dev/null\n', { mode: 0o755 });
+    await mkdir(this.#pathOf(host), { recursive: true, mode: 0o700 });
+    await writeFile(pathOf('snapshot.json'), JSON.stringify(daemonSettings), { mode: 0o600 });
+    await writeFile(pathOf('recovery.json'), JSON.stringify(recoverySettings), { mode: 0o600 });
+    await writeFile(pathOf('keys'), this.#node.keys.join('\n'), { mode: 0o600 });
+    await writeFile(pathOf('logger'), '#!/bin/sh\nexec /bin/cat > /dev/null\n', { mode: 0o755 });
   }
 
-  /** Runs a command that must store `count` snapshots, and remembers them. */
-  async #addSnapshots(count: number, args: readonly string[]): Promise<void> {
-    const output = await this.call(args);
-    const added = new Map<string, Buffer>();
-    for (const path of this.#destinations)
-      for (const name of await readdir(path)) {
-        const isNew = name.endsWith('.snap') && this.snapshots.every((snapshot) => snapshot.name !== name);
-        if (isNew) added.set(name, await readFile(join(path, name)));
-      }
-    expect(added.size, JSON.stringify(output)).toBe(count);
+  /** Runs a command on the leader that must store `count` snapshots, and returns them, oldest first. */
+  async #addSnapshots(count: number, args: readonly string[]): Promise<readonly TakenSnapshot[]> {
+    const output = await this.call(this.leader, args);
     // The exit code also reports the faults of earlier snapshots.
     if (!this.#hasFaults) expect(output.code, JSON.stringify(output)).toBe(0);
-    for (const name of [...added.keys()].sort()) this.snapshots.push({ name, bytes: added.get(name)! });
+    const folders = this.#destinations.map((name) => this.#pathOf(this.leader, name));
+    const names = new Set((await Promise.all(folders.map((folder) => readdir(folder)))).flat());
+    const added = [...names].filter((name) => name.endsWith('.snap') && !this.#snapshots.has(name)).sort();
+    expect(added.length, JSON.stringify(output)).toBe(count);
+
+    const snapshots: TakenSnapshot[] = [];
+    for (const name of added) {
+      const destinations = [...folders.keys()].filter((number) => existsSync(join(folders[number]!, name)));
+      this.#snapshots.set(name, await readFile(join(folders[destinations[0]!]!, name)));
+      // A snapshot's name has the nanoseconds since 1970, so its first 13 digits are the milliseconds.
+      snapshots.push({ name, takenAtMs: Number(/\d{13}/.exec(name)), destinations });
+    }
+    return snapshots;
   }
 
   async #readMounts(): Promise<readonly string[]> {
@@ -200,15 +230,15 @@ export class RealCluster implements Actions {
     return MOUNTS.filter((mount) => enabled?.[mount]);
   }
 
-  async #describeSecret(mount: string, name: string): Promise<string | undefined> {
+  async #describeSecret(mount: string, name: string): Promise<Served[string][string] | undefined> {
     if (!this.#isVersioned) {
       const secret = await this.#send<{ value: number }>('GET', `${mount}${name}`);
-      return secret && `v1: ${secret.value}`;
+      return secret && { number: 1, value: secret.value };
     }
     const secret = await this.#send<VersionedSecret>('GET', `${mount}data/${name}`);
     if (!secret) return undefined;
     const { version, destroyed } = secret.metadata;
-    return `v${version}: ${secret.data?.value ?? (destroyed ? 'destroyed' : 'deleted')}`;
+    return { number: version, value: secret.data?.value ?? (destroyed ? 'destroyed' : 'deleted') };
   }
 
   /** Returns the `data` of the response. Retries while the server or the engine is not ready. */

@@ -1,0 +1,115 @@
+import type { Run } from './check-history.ts';
+import { type History, SIBLING, type Step, TARGET, THIRD } from './history.ts';
+
+/** The expected results are written out, so that the examples also test the model. */
+interface Example extends Partial<History> {
+  readonly steps: readonly Step[];
+  /** The recovery, and then each printed command. The first write of a history stores 1, the second 2. */
+  readonly runs: readonly Run[];
+}
+
+const write: Step = { kind: 'write', name: TARGET };
+const softDelete: Step = { kind: 'soft delete', name: TARGET };
+const destroy: Step = { kind: 'destroy', name: TARGET, back: 0 };
+const purge: Step = { kind: 'purge', name: TARGET };
+const snapshot: Step = { kind: 'snapshot' };
+const failover: Step = { kind: 'failover' };
+const damagePrevious: Step = {
+  kind: 'fault',
+  fault: 'flipped byte',
+  back: 1,
+  destinations: [0],
+  percent: 50,
+};
+/** A folder with three secrets, of which the third is then purged on purpose. */
+const retireThird: readonly Step[] = [
+  write,
+  { ...write, name: SIBLING },
+  { ...write, name: THIRD },
+  snapshot,
+  { ...purge, name: THIRD },
+  snapshot,
+];
+
+const refused: Run = { code: 5, written: {} };
+const notFound: Run = { code: 1, written: {} };
+const recovered = (value: number): Run => ({ code: 0, written: { [TARGET]: value } });
+
+export const EXAMPLES: Readonly<Record<string, Example>> = {
+  'finds a destroyed version in an earlier snapshot': {
+    steps: [write, write, snapshot, destroy, snapshot],
+    runs: [recovered(2)],
+  },
+  'refuses if no snapshot has the destroyed version': {
+    steps: [write, snapshot, write, destroy],
+    runs: [refused, recovered(1)],
+  },
+  'refuses to skip a damaged snapshot': {
+    steps: [write, snapshot, write, snapshot, purge, snapshot, damagePrevious],
+    runs: [refused, recovered(1)],
+  },
+  'uses the intact copy of a damaged snapshot': {
+    destinationCount: 2,
+    steps: [write, snapshot, write, snapshot, purge, snapshot, damagePrevious],
+    runs: [recovered(2)],
+  },
+  'finds a value that only the safety snapshot has': {
+    steps: [write, snapshot, purge, snapshot, write, { kind: 'restore', back: 0 }],
+    runs: [recovered(2)],
+  },
+  'fails for a folder if there is no snapshot before the chosen time': {
+    goal: 'folder',
+    before: 1,
+    steps: [write, snapshot],
+    runs: [notFound],
+  },
+  'follows a moved engine': {
+    steps: [write, snapshot, { kind: 'move' }, purge],
+    runs: [recovered(1)],
+  },
+  'refuses to recover an engine from before a damaged snapshot': {
+    goal: 'engine',
+    steps: [write, snapshot, write, snapshot, { kind: 'disable' }, snapshot, damagePrevious],
+    runs: [refused, recovered(1)],
+  },
+  'prints a command that works for an engine that was moved and then disabled': {
+    goal: 'engine',
+    steps: [
+      write,
+      snapshot,
+      { kind: 'move' },
+      snapshot,
+      snapshot,
+      { kind: 'disable' },
+      snapshot,
+      damagePrevious,
+    ],
+    runs: [refused, recovered(1)],
+  },
+  'offers the latest loss of a folder first, and leaves out a secret that was purged before': {
+    goal: 'folder',
+    steps: [...retireThird, destroy, { ...destroy, name: SIBLING }],
+    runs: [refused, { code: 0, written: { [TARGET]: 1, [SIBLING]: 2 } }],
+  },
+  'recovers the deleted and destroyed secrets of a folder at a time, but not one that was purged before': {
+    goal: 'folder',
+    before: 2,
+    steps: [...retireThird, softDelete, { ...destroy, name: SIBLING }],
+    runs: [{ code: 0, written: { [TARGET]: 1, [SIBLING]: 2 } }],
+  },
+  'uses the version that was current between two snapshots': {
+    before: 2,
+    steps: [write, snapshot, write, write, snapshot],
+    runs: [recovered(2)],
+  },
+  'uses the version that was current between two snapshots if only the later one has it': {
+    before: 3,
+    steps: [write, snapshot, write, write, snapshot, purge],
+    runs: [recovered(2)],
+  },
+  'refuses on a former leader whose latest snapshot is outdated': {
+    threeNodes: 'former leader',
+    steps: [write, snapshot, write, failover, snapshot, purge],
+    runs: [refused, recovered(1)],
+  },
+};

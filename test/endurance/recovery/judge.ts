@@ -1,0 +1,247 @@
+// Judges a recovery by what Vault served at each moment. It knows nothing about how a command finds its data.
+//
+// - Whatever a command writes is what Vault served at the named moment, or for a lost secret or engine, last.
+// - With exit code 0, all of that is back. Nothing else ever changes.
+// - A folder replaces no value, and buries no newer deleted version.
+// - Without a time, a folder or a secret that Vault serves only gets a list of choices.
+// - A command can only fail for a reason that the model knows.
+//
+// There are two allowances, and users are told about both: a value that has left no trace, and a change whose time
+// is not recorded. Nothing here comes from src/.
+
+import { isDeepStrictEqual } from 'node:util';
+import { type Goal, SECRET_NAMES } from './history.ts';
+import {
+  isDeleted,
+  isIntactOn,
+  isServed,
+  type Model,
+  type ModelEngine,
+  type ModelSnapshot,
+  type Moment,
+  type Version,
+} from './model.ts';
+import { PathHistory } from './path-history.ts';
+
+const EXIT_REFUSED = 5;
+
+/** For each engine, the number of each secret's current version, and its value if Vault serves it. */
+export type Served = Record<
+  string,
+  Record<string, { number: number; value: number | 'deleted' | 'destroyed' }>
+>;
+
+export interface Request {
+  readonly goal: Goal;
+  /** The secret or folder inside the engine. It is empty for all other goals. */
+  readonly name: string;
+  /** The moment in `--before`. */
+  readonly moment?: Moment | undefined;
+  readonly snapshot?: ModelSnapshot | undefined;
+  /** Whether an earlier command has printed this one. */
+  readonly isPrinted: boolean;
+}
+
+export interface Observation {
+  readonly code: number;
+  /** What Vault serves after the command. The model still has the state before it. */
+  readonly served: Served;
+  /** The paths for which the command has printed a note or a problem. */
+  readonly mentionedPaths: readonly string[];
+  readonly hasPrintedCommand: boolean;
+}
+
+/** What a secret should get back. Undefined means that Vault served nothing then. */
+interface Target {
+  readonly name: string;
+  /** The version that the traces show. */
+  readonly traced: Version | undefined;
+  /** The version that Vault really served. It only differs because of the two allowances. */
+  readonly actual: Version | undefined;
+}
+
+/** Returns what the command has done wrong. */
+export function judge(model: Model, request: Request, observation: Observation): readonly string[] {
+  if (request.goal === 'restore' || request.goal === 'bootstrap')
+    return judgeRollback(model, request, observation);
+
+  const { readings, isAmbiguous } = PathHistory.listReadings(model);
+  const isPrintedSnapshot = request.isPrinted && request.snapshot !== undefined;
+  const canFail = !isPrintedSnapshot && (isAmbiguous || hasObstacle(model));
+  const judgeReading = needsChoice(model, request) ? judgeChoices : judgeRecovery;
+  const verdicts = readings.map((path) => judgeReading(model, path, request, observation, canFail));
+  return verdicts.find((violations) => violations.length === 0) ?? verdicts[0]!;
+}
+
+export function toServed(engines: readonly ModelEngine[]): Served {
+  const served: Served = {};
+  for (const { mount, secrets } of engines) {
+    served[mount] = {};
+    for (const [name, versions] of secrets) {
+      const { number, value, deletedAt, isDestroyed } = versions.at(-1)!;
+      const state = isDestroyed ? 'destroyed' : 'deleted';
+      served[mount][name] = { number, value: isDestroyed || deletedAt ? state : value };
+    }
+  }
+  return served;
+}
+
+/** Whether the host of the recovery might lack a snapshot. Any command can fail then, but never with wrong data. */
+function hasObstacle({ hasFaults, formerLeader, history: { threeNodes = 'leader' } }: Model): boolean {
+  return hasFaults || formerLeader !== undefined || threeNodes !== 'leader';
+}
+
+/** Returns the descriptions whose condition is true. */
+function listViolations(conditions: Readonly<Record<string, boolean>>): readonly string[] {
+  return Object.keys(conditions).filter((description) => conditions[description]);
+}
+
+function judgeRollback(model: Model, request: Request, { code, served }: Observation): readonly string[] {
+  const { index } = request.moment ?? model.moments.at(-1)!;
+  const source = request.snapshot ?? model.snapshots.findLast((snapshot) => snapshot.index <= index);
+  // The restore after a safety snapshot has no recorded time, so the moment can be on either side of it.
+  const restored = request.snapshot ? undefined : source?.restored;
+  const isRight = [source, restored].some(
+    (state) => state && isDeepStrictEqual(served, toServed(state.engines)),
+  );
+  const canFail = !request.isPrinted && (!source || restored !== undefined || hasObstacle(model));
+  return listViolations({
+    'succeeded with another state than that of the last snapshot': code === 0 && !isRight,
+    'failed, but changed something': code !== 0 && !isDeepStrictEqual(served, toServed(model.engines)),
+    'failed without a reason': code !== 0 && !canFail,
+  });
+}
+
+function needsChoice(model: Model, { goal, name, moment, snapshot }: Request): boolean {
+  if (moment || snapshot) return false;
+  return goal === 'folder' || (goal === 'secret' && isServed(liveVersion(model, name)));
+}
+
+function judgeChoices(
+  model: Model,
+  path: PathHistory,
+  request: Request,
+  { code, served, hasPrintedCommand }: Observation,
+  canFail: boolean,
+): readonly string[] {
+  const differsFromNow = (snapshot: ModelSnapshot) =>
+    listNames(request).some((name) => {
+      const version = path.servedAt(snapshot, name);
+      return version !== undefined && version.value !== served[model.mount]?.[name]?.value;
+    });
+  // If an older snapshot is out of reach, the command only has to say that its search was incomplete.
+  const hasChange = model.snapshots
+    .filter((snapshot) => isIntactOn(snapshot, model.recoveryHost) || snapshot === model.snapshots.at(-1))
+    .some(differsFromNow);
+  const offersChoice = code === EXIT_REFUSED && hasPrintedCommand;
+  const isInVault = listNames(request).some((name) => isServed(liveVersion(model, name)));
+  return listViolations({
+    'wrote something without a choice': !isDeepStrictEqual(served, toServed(model.engines)),
+    'succeeded, although something has changed': hasChange && code === 0,
+    'offered no choice': hasChange && !offersChoice && !canFail,
+    'failed without a reason': isInVault && code !== 0 && !offersChoice && !canFail,
+  });
+}
+
+function judgeRecovery(
+  model: Model,
+  path: PathHistory,
+  request: Request,
+  observation: Observation,
+  canFail: boolean,
+): readonly string[] {
+  const { code, served, hasPrintedCommand } = observation;
+  const targets = listNames(request).map((name) => findTarget(model, path, request, name));
+  const omitTargets = (state: Served): Served => {
+    const others = Object.entries(state[model.mount] ?? {}).filter(
+      ([name]) => !listNames(request).includes(name),
+    );
+    return { ...state, [model.mount]: Object.fromEntries(others) };
+  };
+  const engineMoment = findEngineMoment(model, path, request);
+  const hadEngine = engineMoment !== undefined && path.engineAt(engineMoment) !== undefined;
+  const isEngineBack = request.goal === 'engine' && model.mount in served;
+
+  const hasNoSnapshot = request.goal === 'folder' && engineMoment === undefined;
+  const hasNothing = request.goal === 'engine' ? !hadEngine : targets.every(({ traced }) => !traced);
+  const isBlocked = ({ name, traced }: Target) =>
+    traced !== undefined && (path.isLost(name, traced) || wouldBury(model, request, name, traced));
+  const hasReason =
+    canFail || targets.some(isBlocked) || (!request.isPrinted && (hasNothing || hasNoSnapshot));
+  return [
+    ...targets.flatMap((target) => judgeSecret(model, request, target, observation)),
+    ...listViolations({
+      'changed something else': !isDeepStrictEqual(omitTargets(served), omitTargets(toServed(model.engines))),
+      'enabled an engine that did not exist then': isEngineBack && !hadEngine,
+      'succeeded without the engine': request.goal === 'engine' && code === 0 && !isEngineBack,
+      'failed without a reason': code !== 0 && !hasReason,
+      'refused without a command that continues': code === EXIT_REFUSED && !hasPrintedCommand,
+    }),
+  ];
+}
+
+function judgeSecret(
+  model: Model,
+  request: Request,
+  { name, traced, actual }: Target,
+  { code, served, mentionedPaths }: Observation,
+): readonly string[] {
+  const before = toServed(model.engines)[model.mount]?.[name];
+  const after = served[model.mount]?.[name];
+  const isChanged = !isDeepStrictEqual(before, after);
+  const rightVersion = [traced, actual].find((version) => version && version.value === after?.value);
+  const isKept = request.goal === 'folder' && isServed(liveVersion(model, name));
+  const canStayAway = request.goal !== 'secret' && !(traced && actual);
+  const isSettled = code !== 0 || rightVersion !== undefined || canStayAway;
+  const right = [traced, actual].map((version) => version?.value ?? 'nothing').join(' or ');
+  return listViolations({
+    [`${name}: wrote something else than ${right}`]: isChanged && !rightVersion,
+    [`${name}: wrote the value that it already had`]: isChanged && before?.value === after?.value,
+    [`${name}: replaced a value in a folder`]: isChanged && isKept,
+    [`${name}: buried a newer deleted version`]:
+      isChanged && rightVersion !== undefined && wouldBury(model, request, name, rightVersion),
+    [`${name}: succeeded without ${right}`]: !isSettled && !isKept,
+    [`${name}: is overwritten, but not listed`]:
+      !isSettled && isKept && !mentionedPaths.includes(`${model.mount}${name}`),
+  });
+}
+
+function findTarget(model: Model, path: PathHistory, request: Request, name: string): Target {
+  const { goal, moment, snapshot } = request;
+  const exactly = (version: Version | undefined) => ({ name, traced: version, actual: version });
+  // Naming both a secret and a snapshot asks for the last value that the snapshot has, even a deleted one.
+  if (goal === 'secret' && snapshot)
+    return exactly(path.versionsAt(snapshot, name).findLast(({ isDestroyed }) => !isDestroyed));
+  if (goal === 'secret' && !moment) return exactly(path.findLastVersion(name));
+
+  const engineMoment = findEngineMoment(model, path, request);
+  if (!moment) return exactly(engineMoment && path.servedAt(engineMoment, name));
+  // Vault does not record when an engine was replaced.
+  const isReplaced =
+    goal === 'engine' && engineMoment && path.engineAt(engineMoment)?.id !== path.engineAt(moment)?.id;
+  const dated = isReplaced ? engineMoment : path.findLastDated(moment, name);
+  return { name, traced: path.servedAt(dated, name), actual: path.servedAt(moment, name) };
+}
+
+/** Returns the snapshot that shows whether the engine existed, because Vault records no time for that. */
+function findEngineMoment(
+  model: Model,
+  path: PathHistory,
+  { moment, snapshot }: Request,
+): Moment | undefined {
+  if (moment) return model.snapshots.findLast(({ index }) => index <= moment.index);
+  return snapshot ?? path.findLastWithEngine();
+}
+
+function wouldBury(model: Model, { goal }: Request, name: string, { writtenAt }: Version): boolean {
+  const live = liveVersion(model, name);
+  return goal === 'folder' && isDeleted(live) && live!.writtenAt > writtenAt;
+}
+
+function listNames({ goal, name }: Request): readonly string[] {
+  return goal === 'secret' ? [name] : SECRET_NAMES.filter((secretName) => secretName.startsWith(name));
+}
+
+function liveVersion({ engine }: Model, name: string): Version | undefined {
+  return engine?.secrets.get(name)?.at(-1);
+}

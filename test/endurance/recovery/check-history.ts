@@ -93,14 +93,14 @@ async function checkCommand(model: Model, cluster: RealCluster, args: readonly s
 }
 
 function parseCommand(model: Model, args: readonly string[]): Omit<Request, 'isPrinted'> {
-  const valueOf = (flag: string) => (args.includes(flag) ? args[args.indexOf(flag) + 1] : undefined);
+  const readFlag = (flag: string) => (args.includes(flag) ? args[args.indexOf(flag) + 1] : undefined);
   const name = args[0] === 'recover' ? args[1]!.slice(model.mount.length) : '';
-  const beforeMs = Date.parse(valueOf('--before') ?? '');
+  const beforeMs = Date.parse(readFlag('--before') ?? '');
   return {
     goal: name === '' || name === FOLDER ? model.history.goal : 'secret',
     name,
     moment: model.moments.findLast(({ startMs }) => startMs < beforeMs),
-    snapshot: model.snapshots.find((snapshot) => snapshot.name === valueOf('--snapshot')),
+    snapshot: model.snapshots.find((snapshot) => snapshot.name === readFlag('--snapshot')),
   };
 }
 

@@ -26,18 +26,27 @@ export class OtherNodes {
     timeline: Timeline,
     snapshot?: Snapshot,
   ): Promise<TimelineGap | undefined> {
-    const { addr } = recovery.loaded.values;
-    // With a list of URLs, one daemon takes all snapshots.
-    if (typeof addr !== 'string') return undefined;
-    if (!recovery.destinations.some(({ storage }) => storage.definition.isLocal)) return undefined;
     const hasSeveralNodes = snapshot
       ? snapshot.summary.meta.servers.length > 1
       : timeline.listed.some(({ manifest }) => manifest && manifest.raft_nodes.length > 1);
     if (!hasSeveralNodes) return undefined;
+    return await this.findGapSince(recovery, snapshot?.takenAt, listClusterIds(timeline)[0]);
+  }
 
-    this.#tenure ??= readTenure(recovery, addr, listClusterIds(timeline)[0]);
+  /** Returns a gap if another node might have stored a snapshot since this time, or without one, ever. */
+  async findGapSince(
+    recovery: Recovery,
+    time: Date | undefined,
+    clusterId?: string,
+  ): Promise<TimelineGap | undefined> {
+    const { addr } = recovery.loaded.values;
+    // With a list of URLs, one daemon takes all snapshots.
+    if (typeof addr !== 'string') return undefined;
+    if (!recovery.destinations.some(({ storage }) => storage.definition.isLocal)) return undefined;
+
+    this.#tenure ??= readTenure(recovery, addr, clusterId);
     const tenure = await this.#tenure;
-    if (snapshot && tenure instanceof Date && tenure < snapshot.takenAt) return undefined;
+    if (time && tenure instanceof Date && tenure < time) return undefined;
     const reason =
       tenure instanceof Date ? `this host has only been the leader since ${formatTime(tenure)}` : tenure;
     const error = new SnapshotError(

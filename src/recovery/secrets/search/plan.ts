@@ -9,11 +9,13 @@
 // `versions.ts` compares versions, `canary-paths.ts` names the daemon's own secrets, and `list-versions.ts` is
 // for `recover --versions`.
 
+import { formatTime } from '../../../base/units.ts';
 import { ignoreFailure } from '../../../errors.ts';
 import * as kv from '../../../vault/kv.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { SnapshotSelector } from '../../select/candidates.ts';
 import { withLatestIntact } from '../../select/choose.ts';
+import { OtherNodes } from '../../select/other-nodes.ts';
 import type { Snapshot } from '../../select/read-snapshot.ts';
 import { readTimelineSince } from '../../select/read-timeline.ts';
 import { TimelineWalk, type WalkRequest } from '../../select/timeline-walk.ts';
@@ -75,12 +77,36 @@ export async function planWithVault(
 
 /** Plans the version that a secret had right before this time, if Vault still has it. */
 async function planVersionAt({ recovery, live }: Planner, request: RecoveryRequest, before: Date) {
-  const version = (await readVersions(live, request.path)).findLast(({ createdAt }) => createdAt < before);
+  const versions = await readVersions(live, request.path);
+  const version = versions.findLast(({ createdAt }) => createdAt < before);
   if (!version || (version.deletedAt && version.deletedAt < before)) return undefined;
-  // After a restore, Vault no longer knows the versions that it had at that time.
-  const timeline = await ignoreFailure(readTimelineSince(recovery, before), recovery.signal);
-  if (timeline?.entries.some(({ safetySnapshot }) => safetySnapshot)) return undefined;
-  return await planFromVault(live, request, version);
+  const plan = await planFromVault(live, request, version);
+  // A write or deletion at that very time, as in the list of changes, proves that Vault had these versions then.
+  const isProven = versions.some(({ createdAt, deletedAt }) =>
+    [createdAt, deletedAt].map(Number).includes(Number(before)),
+  );
+  return !plan || isProven || (await rulesOutRestore(recovery, before)) ? plan : undefined;
+}
+
+/** After a restore, Vault no longer knows the versions that it had before. In case of doubt, the operator decides. */
+async function rulesOutRestore(recovery: Recovery, since: Date): Promise<boolean> {
+  const { entries = [], listed = [] } =
+    (await ignoreFailure(readTimelineSince(recovery, since), recovery.signal)) ?? {};
+  if (
+    listed.some(
+      ({ manifest }) => manifest?.reason === 'before a restore' || manifest?.reason === 'after a restore',
+    )
+  )
+    return false;
+  const isSingleNode = listed[0]?.manifest?.raft_nodes.length === 1;
+  const gap =
+    entries.find(({ candidates }) => candidates.length === 0)?.gaps[0] ??
+    (isSingleNode ? undefined : await new OtherNodes().findGapSince(recovery, since));
+  if (!gap) return true;
+  recovery.print(
+    `cannot tell whether the cluster was restored since ${formatTime(since)}: ${gap.error.message}`,
+  );
+  return (await recovery.confirm?.('If it was not, Vault still has the right version. Use that?')) ?? false;
 }
 
 /**

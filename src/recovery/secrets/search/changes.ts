@@ -36,13 +36,19 @@ interface ItemEvent {
   /** Only KV version 2 records a time, and only for a write and a soft deletion. */
   readonly time?: Date | undefined;
   readonly versionNumber?: number;
+  /** This is set if the overwritten version was already deleted. Only a time before that names its value. */
+  readonly servedUntil?: Date | undefined;
 }
 
 const NOTHING: State = { time: new Date(0), items: new Map() };
 
-/** Returns the changes that the metadata of a single secret shows, latest first. */
+/**
+ * Returns the changes that the metadata of a single secret shows, latest first. They end at a destroyed version,
+ * because only the snapshots show until when Vault served it.
+ */
 export function listVersionChanges(path: string, versions: Item['versions'], now: Date): readonly Change[] {
-  return compareStates(path, NOTHING, { time: now, items: new Map([[path, { versions }]]) });
+  const intact = versions.slice(versions.findLastIndex(({ isDestroyed }) => isDestroyed) + 1);
+  return compareStates(path, NOTHING, { time: now, items: new Map([[path, { versions: intact }]]) });
 }
 
 /**
@@ -128,9 +134,14 @@ function listEvents(path: string, older: State, newer: State): readonly ItemEven
   );
 
   const events: ItemEvent[] = [];
-  for (const version of written)
-    if (wasThere || version !== versions[0])
-      events.push({ kind: 'overwritten', path, time: version.createdAt, versionNumber: version.number });
+  for (const version of written) {
+    const previous = versions[versions.indexOf(version) - 1];
+    // If the previous version was already gone in the older state, this write has replaced nothing.
+    if (!wasThere && !(previous && written.includes(previous))) continue;
+    const { createdAt: time, number: versionNumber } = version;
+    const servedUntil = previous?.deletedAt && previous.deletedAt < time ? previous.deletedAt : undefined;
+    events.push({ kind: 'overwritten', path, time, versionNumber, servedUntil });
+  }
   if (wasThere && isThere && written.length === 0 && hasOtherValue(oldItem!, newItem!))
     events.push({ kind: 'overwritten', path });
 
@@ -171,10 +182,14 @@ function toChange(wantedPath: string, events: readonly ItemEvent[], older: State
   // value. It was deleted as late as possible, so that the state before has its last value.
   const assumedMs = events[0]!.kind === 'deleted' ? newer.time.getTime() : older.time.getTime() + 1;
   const timesMs = events.map(({ time }) => time?.getTime() ?? assumedMs).sort((a, b) => a - b);
-  const before = new Date(timesMs[0]!);
+  const earliest = new Date(timesMs[0]!);
+  const before = events.reduce(
+    (time, { servedUntil = time }) => (servedUntil < time ? servedUntil : time),
+    earliest,
+  );
 
   const isRecorded = events.every(({ time }) => time !== undefined);
-  const [start, end] = (isRecorded ? [before, new Date(timesMs.at(-1)!)] : [older.time, newer.time]).map(
+  const [start, end] = (isRecorded ? [earliest, new Date(timesMs.at(-1)!)] : [older.time, newer.time]).map(
     formatTime,
   );
   const when = start === end ? `at ${start}` : `between ${start} and ${end}`;

@@ -1,5 +1,5 @@
 import type { Run } from './check-history.ts';
-import { type History, SIBLING, type Step, TARGET, THIRD } from './history.ts';
+import { type FaultStep, type History, SIBLING, type Step, TARGET, THIRD } from './history.ts';
 
 /** The expected results are written out, so that the examples also test the model. */
 interface Example extends Partial<History> {
@@ -13,14 +13,16 @@ const softDelete: Step = { kind: 'soft delete', name: TARGET };
 const destroy: Step = { kind: 'destroy', name: TARGET, back: 0 };
 const purge: Step = { kind: 'purge', name: TARGET };
 const snapshot: Step = { kind: 'snapshot' };
+const restore: Step = { kind: 'restore', back: 0 };
 const failover: Step = { kind: 'failover' };
-const damagePrevious: Step = {
+const damagePrevious: FaultStep = {
   kind: 'fault',
   fault: 'flipped byte',
   back: 1,
   destinations: [0],
   percent: 50,
 };
+const loseManifest = (back: number): Step => ({ ...damagePrevious, fault: 'manifest deleted', back });
 /** A folder with three secrets, of which the third is then purged on purpose. */
 const retireThird: readonly Step[] = [
   write,
@@ -32,6 +34,7 @@ const retireThird: readonly Step[] = [
 ];
 
 const refused: Run = { code: 5, written: {} };
+const nothingToWrite: Run = { code: 0, written: {} };
 const notFound: Run = { code: 1, written: {} };
 const recovered = (value: number): Run => ({ code: 0, written: { [TARGET]: value } });
 
@@ -54,7 +57,7 @@ export const EXAMPLES: Readonly<Record<string, Example>> = {
     runs: [recovered(2)],
   },
   'finds a value that only the safety snapshot has': {
-    steps: [write, snapshot, purge, snapshot, write, { kind: 'restore', back: 0 }],
+    steps: [write, snapshot, purge, snapshot, write, restore],
     runs: [recovered(2)],
   },
   'fails for a folder if there is no snapshot before the chosen time': {
@@ -110,6 +113,29 @@ export const EXAMPLES: Readonly<Record<string, Example>> = {
   'refuses on a former leader whose latest snapshot is outdated': {
     threeNodes: 'former leader',
     steps: [write, snapshot, write, failover, snapshot, purge],
+    runs: [refused, recovered(1)],
+  },
+  'undoes a restore that has rolled back a secret': {
+    steps: [write, snapshot, write, restore],
+    runs: [refused, recovered(2)],
+  },
+  'does not trust the versions in Vault if a missing snapshot might show a restore': {
+    before: 2,
+    steps: [write, snapshot, write, restore, loseManifest(0), loseManifest(1)],
+    runs: [refused, nothingToWrite],
+  },
+  'does not trust the versions in Vault if another node might have restored the cluster': {
+    threeNodes: 'standby',
+    before: 2,
+    steps: [write, snapshot, write, restore],
+    runs: [notFound],
+  },
+  'offers a choice that works for a secret that was deleted and written again': {
+    steps: [write, snapshot, softDelete, write],
+    runs: [refused, recovered(1)],
+  },
+  'offers a choice that works for a secret that was destroyed and written again': {
+    steps: [write, snapshot, destroy, snapshot, write],
     runs: [refused, recovered(1)],
   },
 };

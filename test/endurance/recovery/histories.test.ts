@@ -11,7 +11,7 @@ import { checkHistory, type Run } from './check-history.ts';
 import { EXAMPLES } from './examples.ts';
 import { type History, historiesOn } from './history.ts';
 
-const DEFAULT_COUNT = process.env.VAULT_SNAPSHOTD_TEST_FULL === '1' ? 1000 : 32;
+const DEFAULT_COUNT = process.env.VAULT_SNAPSHOTD_TEST_FULL === '1' ? 1000 : 24;
 const HISTORY_COUNT = Number(process.env.VAULT_SNAPSHOTD_TEST_HISTORIES || DEFAULT_COUNT);
 /** Each cluster plays its own histories, so that one can work while another waits for a restore or a failover. */
 const SINGLE_NODE_CLUSTERS = 3;

@@ -7,6 +7,7 @@ import {
   createRecoveryFixture,
   mountSecret,
   runRestore,
+  runSuggested,
   secretOf,
 } from '../../support/fixtures/recovery-fixture.ts';
 import { ALLOW_GENERATE_ROOT, UNREACHABLE_ADDRESS } from '../../support/recovery/external-server.ts';
@@ -22,7 +23,8 @@ it('recovers more secrets than the quota allows in a second', async () => {
   for (const path of paths) await vault.request('DELETE', path, undefined, vault.rootToken);
   await vault.write('sys/quotas/rate-limit/all', { rate: 30 });
 
-  const output = await fixture.call(['recover', 'app/team/', '--yes', '--json', '--config', fixture.config]);
+  const choices = await fixture.call(['recover', 'app/team/', '--yes', '--json', '--config', fixture.config]);
+  const output = await runSuggested(fixture, choices);
 
   expect(output.code, JSON.stringify(output)).toBe(0);
   expect(output.rows.map(({ result }) => result)).toEqual(paths.map(() => 'recovered'));

@@ -36,7 +36,7 @@ describe('a folder', () => {
 
     expect(await served('former', 'db', 'api'), stderr).toEqual([undefined, 'db', 'api']);
     expect([code, questions]).toEqual([0, ['key', 'change', 'write']]);
-    expect(stderr).toMatch(/^ *1\b.*\d\d:\d\d.* 2 (secrets )?deleted/m);
+    expect(stderr).toMatch(/^ +1 +2 secrets deleted \(api, db\)\n.* \d\d:\d\d:\d\dZ$/m);
   });
 
   it('shows older changes on request, without asking for the keys again', async () => {
@@ -45,7 +45,7 @@ describe('a folder', () => {
     const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['o', '2', 'y']);
 
     expect([code, questions], stderr).toEqual([0, ['key', 'change', 'change', 'write']]);
-    expect(stderr.slice(0, stderr.indexOf('which change?'))).not.toMatch(/1 (secret )?deleted/);
+    expect(stderr.slice(0, stderr.indexOf('which change?'))).not.toMatch(/former/);
     expect(await served('former', 'db', 'api')).toEqual(['former', 'db', 'api']);
   });
 
@@ -68,7 +68,7 @@ describe('a folder', () => {
     const refused = await recover(`${mount}/`);
 
     expect(await served('former', 'db', 'api')).toEqual([undefined, undefined, undefined]);
-    expect(refused).toMatchObject({ code: 5, problems: [{ code: 'refused' }] });
+    expect([refused.code, printedCommands(refused).length]).toEqual([5, 1]);
     expect((await runPrinted(printedCommands(refused)[0])).code).toBe(0);
     expect(await served('former', 'db', 'api')).toEqual([undefined, 'db', 'api']);
   });
@@ -95,7 +95,10 @@ describe('a folder', () => {
     await put('db', 'value');
     await host.take();
     await put('added', 'value');
-    expect(await recover(`${mount}/`)).toMatchObject({ code: 0, rows: [], problems: [] });
+    expect(await recover(`${mount}/`)).toMatchObject({
+      code: 0,
+      problems: [{ message: expect.stringContaining('nothing was deleted or overwritten') }],
+    });
   });
 
   it('shows the secrets of an engine that was enabled again and refilled as overwritten', async () => {
@@ -109,10 +112,8 @@ describe('a folder', () => {
 
     const refused = await recover(`${mount}/`);
 
-    expect(refused).toMatchObject({
-      code: 5,
-      problems: [{ message: expect.stringMatching(/2 .*overwritten/) }],
-    });
+    expect(refused.code).toBe(5);
+    expect(refused.problems[0]?.message).toMatch(/^2 secrets overwritten.*the engine was replaced/);
     const listed = await runPrinted(printedCommands(refused)[0]);
     expect(await served('api', 'db')).toEqual(['new', 'new']);
     for (const command of printedCommands(listed)) await runPrinted(command);
@@ -152,7 +153,7 @@ describe('an overwritten secret', () => {
     const { code, questions, stderr } = await recoverInTerminal([`${mount}/db`], ['2', 'y']);
 
     expect([code, questions, await served('db')], stderr).toEqual([0, ['change', 'write'], ['first']]);
-    expect(stderr).toMatch(/^ *1\b.*version 3.*\n *2\b.*version 2/m);
+    expect(stderr).toMatch(/1 +version 3 written.*2 +version 2 written/s);
   });
 
   it('stays as it is with --yes, and each printed command recovers its version', async () => {

@@ -68,14 +68,18 @@ describe('a deleted secret', () => {
     expect((await send('GET', `${mount}/data/db?version=2`)).status).toBe(404);
   });
 
-  it('is undeleted although it would expire later', async () => {
-    const { mount, put, softDelete, served, recoverWithoutKeys } = await createEngineFixture(node);
+  it('is not undeleted if that would postpone its expiry, but comes back from a snapshot', async () => {
+    const { mount, host, put, softDelete, served, recover } = await createEngineFixture(node);
     await node.write(`${mount}/metadata/db`, { delete_version_after: '1h' });
     await put('db', 'value');
+    const snapshot = await host.take();
     await softDelete('db');
 
-    const { code } = await recoverWithoutKeys([`${mount}/db`]);
+    const refused = await recover(`${mount}/db`);
+    expect([refused.code, await served('db')]).toEqual([5, [undefined]]);
+    expect(refused.problems[0]?.message).toContain('delete_version_after');
 
+    const { code } = await recover(`${mount}/db`, '--snapshot', snapshot);
     expect([code, await served('db')]).toEqual([0, ['value']]);
   });
 });

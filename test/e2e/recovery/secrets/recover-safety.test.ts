@@ -149,7 +149,7 @@ describe("another user's secrets", () => {
     for (const name of ['mine', 'other/theirs']) await node.write(`kv/shared/${name}`, DB);
     await fixture.take();
     await request('DELETE', 'kv/shared/mine');
-    const output = await recover(fixture, 'kv/shared/');
+    const output = await runSuggested(fixture, await recover(fixture, 'kv/shared/'));
     expect(resultsOf(output), output.stderr).toEqual([['kv/shared/mine', 'recovered']]);
   });
 });
@@ -286,12 +286,14 @@ describe('a transit key that was created again', () => {
     await node.write(`${mount}/keys/orders/config`, { deletion_allowed: true });
     await request('DELETE', `${mount}/keys/orders`);
     await create('orders');
-    const problems = [{ subject: `${mount}/keys/orders`, code: 'refused' }];
-    expect(await recover(fixture, `${mount}/keys/`)).toMatchObject({ code: 5, problems });
+    const recoverLatestChange = async (path: string) => runSuggested(fixture, await recover(fixture, path));
+    const message = 'exists, but might be another key';
+    const problems = [{ subject: `${mount}/keys/orders`, code: 'refused', message }];
+    expect(await recoverLatestChange(`${mount}/keys/`)).toMatchObject({ code: 5, problems });
 
     await fixture.take();
-    expect(await recover(fixture, `${mount}/keys/orders`)).toMatchObject({ code: 5, problems });
-    const output = await recover(fixture, `${mount}/keys/`);
+    expect(await recoverLatestChange(`${mount}/keys/orders`)).toMatchObject({ code: 5, problems });
+    const output = await recoverLatestChange(`${mount}/keys/`);
     expect(output).toMatchObject({ code: 5, problems });
     expect(resultsOf(await runSuggested(fixture, output))).toEqual([
       [`${mount}/keys/orders-old`, 'recovered'],

@@ -13,9 +13,10 @@ import {
   createRecoveryFixture,
   type RecoveryFixture,
   type RecoveryOutput,
+  runSuggested,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { until } from '../../../support/helpers/wait.ts';
-import { OPENBAO, TESTED_PROGRAM, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
+import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
@@ -57,9 +58,11 @@ describe('recover', () => {
   };
   const recover = (fixture: RecoveryFixture, ...args: readonly string[]) =>
     fixture.call(['recover', '--json', '--yes', '--config', fixture.config, ...args]);
-  /** Answers every question with yes. */
+  /** Chooses the latest change of each path, and answers every other question with yes. */
   const recoverInTerminal = (fixture: RecoveryFixture, ...args: readonly string[]) =>
-    fixture.call(['recover', '--json', '--config', fixture.config, ...args], {}, async () => 'y');
+    fixture.call(['recover', '--json', '--config', fixture.config, ...args], {}, async (prompt) =>
+      prompt.includes('which change?') ? '1' : 'y',
+    );
   const outcomesOf = ({ rows }: RecoveryOutput) =>
     rows.map(({ path, in_vault, result }) => [path, in_vault, result]);
 
@@ -80,19 +83,15 @@ describe('recover', () => {
     const paths = ['gone', 'destroyed', 'overwritten', 'deleted', 'same'].map((name) => `secret/${name}`);
     const result = await recoverInTerminal(fixture, ...paths, 'old/plain', 'sys/policies/acl/team');
     expect(outcomesOf(result), result.stderr).toEqual([
-      ['secret/deleted', 'deleted', 'skipped'],
+      ['secret/overwritten', 'changed', 'recovered'],
+      ['secret/deleted', 'deleted', 'recovered'],
       ['secret/gone', 'missing', 'recovered'],
       ['secret/destroyed', 'destroyed', 'recovered'],
-      ['secret/overwritten', 'changed', 'recovered'],
-      ['secret/same', 'same', 'skipped'],
       ['old/plain', 'missing', 'recovered'],
+      ['secret/same', 'same', 'skipped'],
       ['sys/policies/acl/team', 'changed', 'recovered'],
     ]);
-    expect(result.problems[0]).toMatchObject({
-      subject: 'secret/deleted',
-      fix: `${TESTED_PROGRAM} kv undelete -mount=secret -versions=1 deleted`,
-    });
-    for (const name of ['gone', 'destroyed', 'overwritten', 'same'])
+    for (const name of ['gone', 'destroyed', 'overwritten', 'deleted', 'same'])
       expect(await readSecret(name)).toEqual(DB);
     expect((await get('secret/metadata/gone')).json.data).toMatchObject({
       custom_metadata: { owner: 'team-1' },
@@ -115,7 +114,7 @@ describe('recover', () => {
     await fixture.take();
     await remove('sys/mounts/shop');
     await mount();
-    expect(outcomesOf(await recover(fixture, 'shop/'))).toEqual([
+    expect(outcomesOf(await recoverInTerminal(fixture, 'shop/'))).toEqual([
       ['shop/db', 'missing', 'recovered'],
       ['shop/team/api', 'missing', 'recovered'],
     ]);
@@ -135,7 +134,7 @@ describe('recover', () => {
       if (name !== 'kept') encrypted.set(name, await callTransit('encrypt', name, { plaintext }));
       await node.write(`transit/keys/${name}/rotate`);
     }
-    await fixture.take();
+    const snapshot = await fixture.take();
     const removeKey = async (name: string) => {
       await node.write(`transit/keys/${name}/config`, { deletion_allowed: true });
       await remove(`transit/keys/${name}`);
@@ -153,7 +152,7 @@ describe('recover', () => {
       return (await createdAt()) !== originalCreatedAt;
     });
 
-    const result = await recover(fixture, 'transit/keys/');
+    const result = await recover(fixture, 'transit/keys/', '--snapshot', snapshot);
     expect(outcomesOf(result), result.stderr).toEqual([
       ['transit/keys/again', 'unknown', 'skipped'],
       ['transit/keys/mail', 'missing', 'recovered'],
@@ -164,9 +163,8 @@ describe('recover', () => {
         message: 'exists, but might be another key',
         fix: expect.stringContaining('--to'),
       },
-      { subject: 'transit/keys/' },
     ]);
-    const copied = await recover(fixture, 'transit/keys/again', '--to', 'transit/keys/again-old');
+    const copied = await recoverInTerminal(fixture, 'transit/keys/again', '--to', 'transit/keys/again-old');
     expect(outcomesOf(copied)).toEqual([['transit/keys/again-old', 'missing', 'recovered']]);
     for (const [name, body] of encrypted) {
       const key = name === 'again' ? 'again-old' : name;
@@ -190,9 +188,10 @@ describe('recover', () => {
     await remove(policy);
     await fixture.take();
     await fixture.take();
-    await put('team/api', { user: 'third' });
 
-    const planned = await recover(fixture, 'secret/team/', '--dry-run');
+    const choices = await recover(fixture, 'secret/team/', '--dry-run');
+    await put('team/api', { user: 'third' });
+    const planned = await runSuggested(fixture, choices);
     expect(outcomesOf(planned), planned.stderr).toEqual([
       ['secret/team/api', 'changed', 'skipped'],
       ['secret/team/mail', 'missing', 'recoverable'],
@@ -204,19 +203,6 @@ describe('recover', () => {
     ]);
     expect(await readSecret('team/mail')).toEqual(DB);
     expect(await readSecret('team/api')).toEqual({ user: 'third' });
-  });
-
-  it('shows how to find the rest of a folder that was deleted in two steps', async () => {
-    const fixture = await createRecoveryFixture(node);
-    for (const name of ['a', 'b']) await put(`halves/${name}`);
-    for (const name of ['a', 'b']) {
-      await fixture.take();
-      await remove(`secret/metadata/halves/${name}`);
-    }
-    const firstHalf = await recover(fixture, 'secret/halves/');
-    const [, before = ''] = /--before (.+)/.exec(firstHalf.problems[0]!.fix) ?? [];
-    const rest = await recover(fixture, 'secret/halves/', '--before', before);
-    expect(outcomesOf(rest)).toEqual([['secret/halves/a', 'missing', 'recovered']]);
   });
 
   it('rejects an API path before it opens a snapshot', async () => {
@@ -242,7 +228,7 @@ describe('recover', () => {
     [['sys/policy/team'], 'sys/policy/team: not in a KV', 'Policies are below sys/policies/acl/'],
     [['eu/bank/sys/policies/acl/team'], 'not in a KV', 'write sys/policies/acl/team --namespace eu/bank'],
     [['secret/db', '--namespace', 'none'], ...UNKNOWN_NAMESPACE_ERROR],
-    [['secret/db', '--before', '2001-02-03T04:05Z'], 'no snapshot found before 2001-02-03 04:05:00Z', ''],
+    [['secret/team/', '--before', '2001-02-03T04:05Z'], 'no snapshot found before 2001-02-03 04:05:00Z', ''],
   ])('explains what is wrong with %j', async (args, message, fix) => {
     const { problems } = await recover(await createRecoveryFixture(node), ...args);
     expect(problems).toMatchObject([{ message: expect.stringContaining(message) }]);
@@ -333,16 +319,12 @@ describe('recover', () => {
     expect(await readSecret('expires')).toEqual({ user: 'first' });
   });
 
-  it('recovers destroyed secrets only if they are named', async () => {
+  it('recovers a destroyed secret without its neighbors, and rejects its folder without a slash', async () => {
     const fixture = await createRecoveryFixture(node);
     await put('shredder/a');
     await put('shredder/b');
     await fixture.take();
     for (const name of ['a', 'b']) await node.write(`secret/destroy/shredder/${name}`, { versions: [1] });
-    expect(outcomesOf(await recover(fixture, 'secret/shredder/'))).toEqual([
-      ['secret/shredder/a', 'destroyed', 'skipped'],
-      ['secret/shredder/b', 'destroyed', 'skipped'],
-    ]);
     expect(await recover(fixture, 'secret/shredder')).toMatchObject({
       code: 2,
       problems: [{ message: expect.stringContaining('secret/shredder: is a folder') }],
@@ -350,6 +332,7 @@ describe('recover', () => {
     expect(outcomesOf(await recover(fixture, 'secret/shredder/a'))).toEqual([
       ['secret/shredder/a', 'destroyed', 'recovered'],
     ]);
+    expect([await readSecret('shredder/a'), await readSecret('shredder/b')]).toEqual([DB, undefined]);
   });
 
   it('rejects an archive with a replayed record, even if each record is authentic', async () => {
@@ -415,15 +398,17 @@ describe('recover', () => {
   it('shows no names in folders that the operator cannot list', async () => {
     const fixture = await createRecoveryFixture(node);
     for (const name of ['shared/db', 'shared/hidden/db', 'shared/hidden/below/db']) await put(name);
-    await fixture.take();
-    await remove('secret/metadata/shared/db');
+    const snapshot = await fixture.take();
+    for (const name of ['shared/db', 'shared/hidden/db']) await remove(`secret/metadata/${name}`);
     const rules = `path "secret/data/*" { capabilities = ["create", "read", "update"] }
       path "secret/metadata/shared/" { capabilities = ["list"] }
       path "secret/metadata/shared/db" { capabilities = ["read"] }`;
     const VAULT_TOKEN = await createToken(node, {}, rules);
     const args = ['recover', 'secret/shared/', '--json', '--yes', '--config', fixture.config];
-    for (const flag of ['--versions', '--dry-run']) {
-      const { rows, stderr } = await fixture.call([...args, flag], { VAULT_TOKEN });
+    const { problems } = await fixture.call(args, { VAULT_TOKEN });
+    expect(problems[0]?.message).toMatch(/^1 secret deleted \(db\)/);
+    for (const flags of [['--versions'], ['--dry-run', '--snapshot', snapshot]]) {
+      const { rows, stderr } = await fixture.call([...args, ...flags], { VAULT_TOKEN });
       expect(rows, stderr).toMatchObject([{ path: 'secret/shared/db' }]);
       expect(stderr).toContain('skipping folders that your token cannot list');
     }
@@ -454,10 +439,19 @@ describe('recover', () => {
     const fixture = await createRecoveryFixture(node);
     await put('busy');
     await node.write('old/busy', DB);
-    await fixture.take();
+    const snapshot = await fixture.take();
     await put('busy', { user: 'second' });
     await node.write('old/busy', { user: 'second' });
-    const args = ['recover', 'secret/busy', 'old/busy', '--json', '--config', fixture.config];
+    const args = [
+      'recover',
+      'secret/busy',
+      'old/busy',
+      '--snapshot',
+      snapshot,
+      '--json',
+      '--config',
+      fixture.config,
+    ];
     expect(await fixture.call(args)).toMatchObject({ code: 5 });
     expect(await fixture.call(args, {}, async () => '')).toMatchObject({ code: 5 });
     const result = await fixture.call(args, {}, async () => {

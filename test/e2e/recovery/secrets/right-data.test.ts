@@ -13,7 +13,6 @@ import {
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
-import { TESTED_PROGRAM } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
@@ -51,7 +50,8 @@ async function createFixture(type: 'kv-v2' | 'kv' | 'transit' = 'kv-v2', setting
       return fieldOf(isVersioned ? fieldOf(data, 'data') : data, 'value');
     },
     recover: (...words: string[]) => host.call([...args, '--yes', '--confirm', clusterName, ...words]),
-    recoverInTerminal: (path: string, answer: string) => host.call([...args, path], {}, async () => answer),
+    recoverInTerminal: (path: string, answers: string[]) =>
+      host.call([...args, path], {}, async () => answers.shift() ?? ''),
   };
 }
 
@@ -77,7 +77,7 @@ describe('a destroyed version', () => {
     expect(await served('db')).toBe('new');
     for (const output of [plan, result])
       expect(output).toMatchObject({ code: 0, rows: [{ version: 2, written }] });
-    expect(await recover(`${mount}/db`)).toMatchObject({ code: 0, rows: [{ result: 'skipped' }] });
+    expect(await recover(`${mount}/db`)).toMatchObject({ code: 5, rows: [{ result: 'needs a choice' }] });
     expect((await send('GET', `${mount}/metadata/db`)).json.data).toMatchObject({ current_version: 3 });
   });
 
@@ -129,7 +129,8 @@ describe.each(Object.entries(FAULTS))('if the snapshot with the last value %s', 
     // This run can exit with an error, because it notices the fault.
     await host.call(['--once', '--config', join(host.directory, 'snapshot.json')]);
 
-    const refused = await recover(wanted === 'secret' ? `${mount}/db` : `${mount}/`);
+    const output = await recover(wanted === 'secret' ? `${mount}/db` : `${mount}/`);
+    const refused = wanted === 'folder' ? await runSuggested(host, output) : output;
 
     expect([refused.code, await served('db')], refused.stderr).toEqual([5, undefined]);
     expect(refused.problems[0]?.message).toContain(name);
@@ -169,7 +170,7 @@ it('only overwrites a newer value in Vault after an answer in a terminal, not wi
   await host.take();
   await put('db', 'new');
   expect([(await recover(`${mount}/db`)).code, await served('db')]).toEqual([5, 'new']);
-  expect([(await recoverInTerminal(`${mount}/db`, 'y')).code, await served('db')]).toEqual([0, 'old']);
+  expect([(await recoverInTerminal(`${mount}/db`, ['1', 'y'])).code, await served('db')]).toEqual([0, 'old']);
 });
 
 it('finds the last value in the safety snapshot of a restore', async () => {
@@ -184,16 +185,20 @@ it('finds the last value in the safety snapshot of a restore', async () => {
   expect((await recover(`${mount}/db`, '--versions')).rows).toHaveLength(2);
 });
 
-it('names the snapshot with a value that a restore has rolled back', async () => {
+it.each([
+  'the list of changes',
+  '--versions',
+])('finds a value that a restore has rolled back in %s', async (list) => {
   const { mount, host, put, served, recover } = await createFixture();
   await put('db', 'old');
   await host.take();
   await put('db', 'new');
   expect((await runRestore(host, '--confirm', clusterName)).code).toBe(0);
 
-  expect((await recover(`${mount}/db`)).problems[0]?.fix).toContain('--versions');
-  const { rows } = await recover(`${mount}/db`, '--versions');
-  await recover(`${mount}/db`, '--snapshot', String(rows.find(({ version }) => version === 2)?.name));
+  if (list === '--versions') {
+    const { rows } = await recover(`${mount}/db`, '--versions');
+    await recover(`${mount}/db`, '--snapshot', String(rows.find(({ version }) => version === 2)?.name));
+  } else await runSuggested(host, await recover(`${mount}/db`));
 
   expect(await served('db')).toBe('new');
 });
@@ -226,43 +231,8 @@ describe('a folder', () => {
     const { problems } = await recover(`${mount}/`, '--before', before);
 
     expect(await served('db')).toBeUndefined();
-    expect(problems).toMatchObject([{ fix: `${TESTED_PROGRAM} kv undelete -mount=${mount} -versions=2 db` }]);
-  });
-
-  it.each([
-    { type: 'kv-v2', hasLaterSnapshot: false, secondCode: 0 },
-    { type: 'kv-v2', hasLaterSnapshot: true, secondCode: 0 },
-    { type: 'kv', hasLaterSnapshot: false, secondCode: 5 },
-    { type: 'kv', hasLaterSnapshot: true, secondCode: 5 },
-  ] as const)('only gets its earlier deletions back in a second run by choice: %j', async ({
-    type,
-    hasLaterSnapshot,
-    secondCode,
-  }) => {
-    const { mount, host, put, erase, served, recover, recoverInTerminal } = await createFixture(type);
-    for (const name of ['retired', 'db']) await put(name, 'value');
-    for (const name of ['retired', 'db']) {
-      await host.take();
-      await erase(name);
-    }
-    expect([(await recover(`${mount}/`)).code, await served('db')]).toEqual([0, 'value']);
-    if (hasLaterSnapshot) await host.take();
-
-    expect([(await recover(`${mount}/`)).code, await served('retired')]).toEqual([secondCode, undefined]);
-    await recoverInTerminal(`${mount}/`, 'y');
-    expect(await served('retired')).toBe('value');
-  });
-
-  it('gets no earlier deletion back after a recovered secret was rotated', async () => {
-    const { mount, host, put, erase, served, recover } = await createFixture();
-    for (const name of ['retired', 'db']) await put(name, 'value');
-    for (const name of ['retired', 'db']) {
-      await host.take();
-      await erase(name);
-    }
-    await recover(`${mount}/`);
-    await put('db', 'rotated');
-    expect([(await recover(`${mount}/`)).code, await served('retired')]).toEqual([5, undefined]);
+    expect(problems).toMatchObject([{ fix: expect.stringContaining('recovering this path without a time') }]);
+    expect([(await recover(`${mount}/db`)).code, await served('db')]).toEqual([0, 'new']);
   });
 
   it.each([
@@ -277,17 +247,6 @@ describe('a folder', () => {
       code,
       problems: [{ message: expect.stringContaining(damaged) }],
     });
-  });
-
-  it('is searched in older snapshots, even if Vault can undelete one of its secrets', async () => {
-    const { mount, host, put, erase, served, recover } = await createFixture();
-    for (const name of ['db', 'api', 'mail']) await put(name, 'value');
-    await host.take();
-    await erase('db');
-    await host.take();
-    await send('DELETE', `${mount}/data/api`);
-    await recover(`${mount}/`);
-    expect([await served('db'), await served('api')]).toEqual(['value', undefined]);
   });
 });
 
@@ -349,14 +308,14 @@ describe('a transit key', () => {
     await node.write(`${key}/trim`, { min_available_version: 2 });
     if (hasLaterSnapshot) await host.take();
 
-    const refused = await recover(key);
+    const refused = await runSuggested(host, await recover(key));
 
     const problem = {
       message: expect.stringContaining('trimmed'),
       fix: expect.stringContaining(`--to ${key}-old`),
     };
     expect(refused).toMatchObject({ code: 5, problems: [problem] });
-    await (hasLaterSnapshot ? runSuggested(host, refused) : recover(key, '--to', `${key}-old`));
+    await runSuggested(host, refused);
     expect((await node.write(`${mount}/decrypt/orders-old`, encrypted)).data).toEqual({ plaintext: 'YQ==' });
   });
 

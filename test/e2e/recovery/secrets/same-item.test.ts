@@ -7,6 +7,7 @@ import {
   createRecoveryFixture,
   type RecoveryFixture,
   type RecoveryOutput,
+  runSuggested,
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { until } from '../../../support/helpers/wait.ts';
 import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
@@ -94,13 +95,13 @@ describe('a KV secret', () => {
     const fixture = await createRecoveryFixture(node);
     await node.write('secret/metadata/brief/a', { delete_version_after: '3s' });
     for (const name of ['a', 'b']) await node.write(`secret/data/brief/${name}`, { data });
-    await fixture.take();
+    const snapshot = await fixture.take();
     await untilGone('secret/data/brief/a');
     for (const name of ['a', 'b']) await remove(`secret/metadata/brief/${name}`);
 
     const named = await recover(fixture, 'secret/brief/a');
     expect(named).toMatchObject({ code: 5, problems: [{ message: expect.stringMatching(/^expired at /) }] });
-    expect((await recover(fixture, 'secret/brief/')).code).toBe(0);
+    expect((await recover(fixture, 'secret/brief/', '--snapshot', snapshot)).code).toBe(0);
     expect(await read('secret/metadata/brief?list=true')).toEqual({ keys: ['b'] });
   });
 
@@ -110,7 +111,7 @@ describe('a KV secret', () => {
     await node.write('expiring/config', { delete_version_after: '1h' });
     await node.write('secret/data/lasting', { data });
     await node.write('secret/metadata/lasting', { max_versions: 3 });
-    await fixture.take();
+    const snapshot = await fixture.take();
 
     for (const [target, message] of [
       [
@@ -119,7 +120,7 @@ describe('a KV secret', () => {
       ],
       ['plain/lasting', 'KV version 1 cannot keep its max_versions'],
     ] as const)
-      expect(await recover(fixture, 'secret/lasting', '--to', target)).toMatchObject({
+      expect(await recover(fixture, 'secret/lasting', '--snapshot', snapshot, '--to', target)).toMatchObject({
         code: 5,
         problems: [{ message }],
       });
@@ -207,7 +208,8 @@ if (IS_OPENBAO)
 
       const named = await recover(fixture, path);
       expect(named).toMatchObject({ code: 5, rows: [{ in_vault: 'expired', result: 'skipped' }] });
-      expect((await recover(fixture, 'sys/policies/acl/temporary/')).code).toBe(0);
+      const choices = await recover(fixture, 'sys/policies/acl/temporary/');
+      expect((await runSuggested(fixture, choices)).code).toBe(0);
       expect(await read(path)).toBeUndefined();
     });
 

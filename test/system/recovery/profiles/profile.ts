@@ -227,7 +227,11 @@ export function describeRecoveries(cluster: ProfileCluster): void {
     for (const name of SECRET_NAMES) await cluster.administer('DELETE', `secret/metadata/team/${name}`);
 
     const args = ['recover', 'secret/team/', '--keys', host.keys, '--yes'];
-    expectSuccess(await host.run(args, await cluster.logIn('operator')));
+    const token = await cluster.logIn('operator');
+    const { code, problems } = await host.run(args, token);
+    expect(code).toBe(5);
+    const [, time = ''] = /--before (\S+)/.exec(problems[0]!.fix) ?? [];
+    expectSuccess(await host.run([...args, '--before', time], token));
 
     for (const name of SECRET_NAMES) expect(await cluster.readPassword(name)).toBe(`password of ${name}`);
   });

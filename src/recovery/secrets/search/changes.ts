@@ -11,10 +11,10 @@ import { withNamespace } from '../live-cluster.ts';
 import { findKeyLoss, parseKeyBackup } from '../transit-key.ts';
 import { listItems } from './canary-paths.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
-import { readVaultVersions } from './vault-versions.ts';
+import { readVersionsBelow } from './vault-versions.ts';
 import { isSameVersion, wasServed } from './versions.ts';
 
-export interface Change {
+export interface PathChange {
   readonly what: string;
   readonly when: string;
   /** The time that names the state before this change. */
@@ -46,7 +46,11 @@ const NOTHING: State = { time: new Date(0), items: new Map() };
  * Returns the changes that the metadata of a single secret shows, latest first. They end at a destroyed version,
  * because only the snapshots show until when Vault served it.
  */
-export function listVersionChanges(path: string, versions: Item['versions'], now: Date): readonly Change[] {
+export function listVersionChanges(
+  path: string,
+  versions: Item['versions'],
+  now: Date,
+): readonly PathChange[] {
   const intact = versions.slice(versions.findLastIndex(({ isDestroyed }) => isDestroyed) + 1);
   return compareStates(path, NOTHING, { time: now, items: new Map([[path, { versions: intact }]]) });
 }
@@ -59,7 +63,7 @@ export async function* readChanges(
   context: SearchContext,
   first: DecryptedSnapshot,
   path: string,
-): AsyncGenerator<readonly Change[], boolean> {
+): AsyncGenerator<readonly PathChange[], boolean> {
   const { history, live } = context;
   const fullPath = withNamespace(live, path);
   let newer = await readVaultState(context, first, path);
@@ -89,7 +93,7 @@ async function readVaultState(
   const items = await recovery.progress.track('comparing with the cluster', async () => {
     const isVersioned = (await kv.requireEngine(live, path)).kind === 'versioned';
     return isVersioned
-      ? await readVaultVersions(context, path, stored.keys())
+      ? await readVersionsBelow(context, path, stored.keys())
       : await readUnversionedItems(context, path, { ...latest, secrets: stored });
   });
   return { time: recovery.host.clock.now(), items, engineUuid: history.findEngineUuid(fullPath) };
@@ -115,7 +119,7 @@ async function readUnversionedItems(
 }
 
 /** Returns the changes between two states, latest first. A folder has at most one of each kind. */
-function compareStates(wantedPath: string, older: State, newer: State): readonly Change[] {
+function compareStates(wantedPath: string, older: State, newer: State): readonly PathChange[] {
   const paths = [...new Set([...older.items.keys(), ...newer.items.keys()])].sort();
   const events = paths.flatMap((path) => listEvents(path, older, newer));
   const groups = wantedPath.endsWith('/')
@@ -173,7 +177,7 @@ function hasOtherValue(older: Item, newer: Item): boolean {
   return !olderKey || !newerKey || findKeyLoss(olderKey, newerKey) !== undefined;
 }
 
-function toChange(wantedPath: string, events: readonly ItemEvent[], older: State, newer: State): Change {
+function toChange(wantedPath: string, events: readonly ItemEvent[], older: State, newer: State): PathChange {
   // Without a recorded time, a secret was overwritten as early as possible, so that the state before has its old
   // value. It was deleted as late as possible, so that the state before has its last value.
   const assumedMs = events[0]!.kind === 'deleted' ? newer.time.getTime() : older.time.getTime() + 1;

@@ -15,7 +15,7 @@ import { withNamespace } from '../live-cluster.ts';
 import { listItems } from './canary-paths.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
 import { explainNotFound, planFromSnapshot } from './last-value.ts';
-import { planFromVault, readVaultVersions } from './vault-versions.ts';
+import { planFromVault, readVersionsBelow } from './vault-versions.ts';
 import {
   describeVersion,
   findExpiry,
@@ -111,7 +111,7 @@ export async function planChosenState(
     ];
 
   const asksVault = later === 'Vault' && (await kv.requireEngine(live, path)).kind === 'versioned';
-  const inVault = asksVault ? await readVaultVersions(context, path, []) : undefined;
+  const inVault = asksVault ? await readVersionsBelow(context, path, []) : undefined;
   const served = listServed(context, state, fullPath, inVault);
   if (served.length === 0)
     return [await explainNotFound(context, targetPath, earlier, describeAbsence(state))];

@@ -22,17 +22,17 @@ import { TimelineWalk, type WalkRequest } from '../../select/timeline-walk.ts';
 import { forgottenSlashError } from '../check-request.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import { existsForOperator, type LiveCluster } from '../live-cluster.ts';
-import { type Change, listVersionChanges, readChanges } from './changes.ts';
+import { listVersionChanges, type PathChange, readChanges } from './changes.ts';
 import type { SearchContext } from './history-reader.ts';
 import { explainNotFound } from './last-value.ts';
 import { openSearch, searchSnapshots } from './search.ts';
 import type { SourceCheck } from './source-check.ts';
-import { planFromVault, readVersions } from './vault-versions.ts';
+import { planFromVault, readVersionsOfSecret } from './vault-versions.ts';
 
 /** Lets the operator choose a change, and returns the time before it. They can only answer `older` if allowed. */
 export type ChooseChange = (
   path: string,
-  changes: readonly Change[],
+  changes: readonly PathChange[],
   mightHaveOlder: boolean,
 ) => Promise<Date | 'older'>;
 
@@ -50,7 +50,11 @@ export type SnapshotTask =
   | { readonly kind: 'search'; readonly request: RecoveryRequest }
   | { readonly kind: 'chosen time'; readonly request: RecoveryRequest; readonly before: Date }
   /** The operator has already seen the changes in `known`. */
-  | { readonly kind: 'needs a choice'; readonly request: RecoveryRequest; readonly known: readonly Change[] };
+  | {
+      readonly kind: 'needs a choice';
+      readonly request: RecoveryRequest;
+      readonly known: readonly PathChange[];
+    };
 
 /** Plans a request without any snapshot, or says what is left to do with snapshots. */
 export async function planWithVault(
@@ -63,7 +67,7 @@ export async function planWithVault(
   if (selector.snapshot) return search;
   if (selector.before) return (await planVersionAt(planner, request, selector.before)) ?? search;
 
-  const versions = await readVersions(live, path);
+  const versions = await readVersionsOfSecret(live, path);
   const isLost = !path.endsWith('/') && !(await existsForOperator(await kv.requireEngine(live, path), path));
   if (isLost)
     return (versions.length > 0 && (await planFromVault(live, request, versions.at(-1)!))) || search;
@@ -77,7 +81,7 @@ export async function planWithVault(
 
 /** Plans the version that a secret had right before this time, if Vault still has it. */
 async function planVersionAt({ recovery, live }: Planner, request: RecoveryRequest, before: Date) {
-  const versions = await readVersions(live, request.path);
+  const versions = await readVersionsOfSecret(live, request.path);
   const version = versions.findLast(({ createdAt }) => createdAt < before);
   if (!version || (version.deletedAt && version.deletedAt < before)) return undefined;
   const plan = await planFromVault(live, request, version);
@@ -169,7 +173,8 @@ async function planChoice(
     sources,
   );
   const changes = [...known];
-  const isNew = ({ before }: Change) => !changes.some((other) => other.before.getTime() === before.getTime());
+  const isNew = ({ before }: PathChange) =>
+    !changes.some((other) => other.before.getTime() === before.getTime());
   const steps = readChanges(context, first, path);
   let choice: Date | 'older' = 'older';
   try {
@@ -211,7 +216,7 @@ async function planTime(
 function describeChoices(
   { formatCommand }: Recovery,
   { path, targetPath }: RecoveryRequest,
-  changes: readonly Change[],
+  changes: readonly PathChange[],
 ): Difference {
   const choices = changes.map(({ what, when, before }) => ({
     subject: path,

@@ -20,7 +20,7 @@ import {
 } from './history-reader.ts';
 import { explainNotFound, findLastValue, planFromSnapshot } from './last-value.ts';
 import type { SourceCheck } from './source-check.ts';
-import { readVersions } from './vault-versions.ts';
+import { readVersionsOfSecret } from './vault-versions.ts';
 
 interface Wanted {
   /** Without a time or a named snapshot, these must be single items that are lost. */
@@ -77,7 +77,7 @@ export async function openSearch(
   const enginePaths = engines.map((path) => withNamespace(live, path));
   const wanted = { paths: [...itemPaths, ...enginePaths], engines: enginePaths, before };
   const { history, first } = await openHistory(recovery, live, snapshot, sources.walk, wanted);
-  refuseOtherEngines(first, itemPaths, live.program);
+  refuseOtherEngines(first, live, items);
   await sources.confirmAuthentic(recovery, live, first);
   const context: SearchContext = { recovery, live, sources, history };
   return { context, first };
@@ -108,7 +108,7 @@ async function readUntilFound(context: SearchContext, first: DecryptedSnapshot, 
   for (const { path } of items)
     lostItems.push({
       fullPath: withNamespace(live, path),
-      lastInVault: (await readVersions(live, path)).at(-1),
+      lastInVault: (await readVersionsOfSecret(live, path)).at(-1),
     });
 
   const snapshots: DecryptedSnapshot[] = [];
@@ -135,7 +135,7 @@ async function planLostItem(
 ): Promise<Difference> {
   const { live } = context;
   const { path, targetPath, isUnattended } = request;
-  const lastInVault = (await readVersions(live, path)).at(-1);
+  const lastInVault = (await readVersionsOfSecret(live, path)).at(-1);
   const { source, lastVersion } = findLastValue(snapshots, withNamespace(live, path), lastInVault);
   if (!source) return await explainNotFound(context, targetPath);
   // The target can have a value with `--to`, or if someone has just written one.
@@ -186,13 +186,15 @@ async function openHistory(
   return { history: wholeHistory, first: await wholeHistory.readFirst(snapshot) };
 }
 
-/** Throws if another type of engine was at one of these paths. */
-function refuseOtherEngines({ reader }: DecryptedSnapshot, paths: readonly string[], program: string): void {
-  for (const path of paths) {
-    const { type = 'kv' } = reader.findEngine(path) ?? {};
-    const advice = `to recover it, first rename the new engine with "${program} secrets move"`;
-    if (type !== 'kv')
-      throw new SnapshotError('refused', `is in use, but was a ${type} engine`, { subject: path, advice });
+/** Throws if another type of engine was at one of these paths. The current one is then never the snapshot's own. */
+function refuseOtherEngines({ reader }: DecryptedSnapshot, live: LiveCluster, items: Wanted['items']): void {
+  for (const { path } of items) {
+    const { type = 'kv' } = reader.findEngine(withNamespace(live, path)) ?? {};
+    if (type === 'kv') continue;
+    const namespaceFlag = live.namespace ? `-namespace=${toShellWord(live.namespace)} ` : '';
+    const move = `${live.program} secrets move ${namespaceFlag}${toShellWord(path)} NEW_PATH`;
+    const advice = `to recover the old engine, first run "${move}". Clients of the new engine then need that path`;
+    throw new SnapshotError('refused', `is in use, but was a ${type} engine`, { subject: path, advice });
   }
 }
 

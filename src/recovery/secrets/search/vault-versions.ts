@@ -17,7 +17,10 @@ import type { SearchContext } from './history-reader.ts';
 import { isSameVersion } from './versions.ts';
 
 /** Returns the versions that Vault has of a single secret, oldest first. Any other path has none. */
-export async function readVersions(live: LiveCluster, path: string): Promise<readonly SecretVersion[]> {
+export async function readVersionsOfSecret(
+  live: LiveCluster,
+  path: string,
+): Promise<readonly SecretVersion[]> {
   return path.endsWith('/') ? [] : await kv.readVersions(await kv.requireEngine(live, path), path);
 }
 
@@ -25,7 +28,7 @@ export async function readVersions(live: LiveCluster, path: string): Promise<rea
  * Returns the versions of each secret at a path in KV version 2, by its path with the namespace. `knownPaths` are
  * looked up even if their folder cannot be listed.
  */
-export async function readVaultVersions(
+export async function readVersionsBelow(
   { recovery, live }: SearchContext,
   path: string,
   knownPaths: Iterable<string>,

@@ -51,7 +51,7 @@ export async function undelete(
   expected: kv.LiveValue,
 ): Promise<void> {
   if (!isDeepStrictEqual(await kv.readVersions(store, path), expected.versions)) throw kv.changedError(path);
-  await kv.undelete(store, path, version.number);
+  await kv.undeleteVersion(store, path, version.number);
 }
 
 async function findObstacle(

@@ -10,8 +10,8 @@ import { judge, type Request, type Served, toServed } from './judge.ts';
 import { countBack, Model } from './model.ts';
 import { RealCluster } from './real-cluster.ts';
 
-/** The longest way is a choice, a snapshot despite a gap, and a single secret of the folder. */
-const MAX_COMMANDS = 3;
+/** The longest way is a folder, one of its choices, a snapshot despite a gap, and an overwritten secret in it. */
+const MAX_COMMANDS = 4;
 
 /** A command's exit code, and the values that Vault newly serves after it, by the name of the secret. */
 export interface Run {

@@ -6,20 +6,22 @@ interface Choice {
   readonly state: string | Date;
   /** The one path of `recover` that the state is right for. Its other paths might have newer data. */
   readonly path: string | undefined;
+  /** Replaces the value of `--to`. */
+  readonly to?: string | undefined;
   /** The cluster's name, or an empty string if the configuration has only one cluster. */
   readonly cluster: string;
 }
 
 /** Returns the current command line, changed so that it uses this state. It can be pasted into a shell. */
 export function formatCommandFor(
-  { state, path, cluster }: Choice,
+  { state, path, to, cluster }: Choice,
   { host: { argv }, args, flags }: CommandContext,
 ): string {
   const flagsEnd = argv.includes('--') ? argv.indexOf('--') : argv.length;
   // An item of a folder needs its own target.
   const folder = `${args[0]?.replace(/^\/+|\/+$/g, '')}/`;
   const nameInFolder = path?.startsWith(folder) ? path.slice(folder.length) : undefined;
-  const target = flags.to && nameInFolder ? `${flags.to.replace(/\/+$/, '')}/${nameInFolder}` : undefined;
+  const target = to ?? (flags.to && nameInFolder && `${flags.to.replace(/\/+$/, '')}/${nameInFolder}`);
   const replaced = ['--before', '--snapshot', ...(target ? ['--to'] : [])];
   const kept = argv.slice(0, flagsEnd).filter((word, index) => {
     const isReplaced = replaced.includes(word.split('=')[0]!) || replaced.includes(argv[index - 1] ?? '');

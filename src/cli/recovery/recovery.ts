@@ -53,7 +53,7 @@ export async function withRecovery<Result>(
       host,
       signal: context.stop,
       print: (line) => host.err(`${toOneLine(line)}\n`),
-      formatCommand: (state, path) => formatCommandFor({ state, path, cluster: loaded.key }, context),
+      formatCommand: (state, path, to) => formatCommandFor({ state, path, to, cluster: loaded.key }, context),
       progress: context.progress,
       unseal,
       askForKeys: keySetsToType > 0 ? ask : undefined,

@@ -218,11 +218,12 @@ async function compareKey(
   }
   const fact =
     state === 'trimmed' ? 'exists, but its old versions were trimmed' : 'exists, but might be another key';
+  const alternativePath = `${path}-old`;
   const otherKey = new SnapshotError('refused', fact, {
     subject: path,
-    advice: `recover the old key under another name: add --to ${toShellWord(`${path}-old`)}`,
+    advice: `recover the old key under another name: add --to ${toShellWord(alternativePath)}`,
   });
-  return { path, state: otherKey };
+  return { path, state: otherKey, alternativePath };
 }
 
 /**

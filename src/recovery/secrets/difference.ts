@@ -59,6 +59,8 @@ export interface Difference {
   readonly version?: kv.VersionStamp | undefined;
   /** The latest version in Vault, which can be deleted. */
   readonly liveVersion?: kv.VersionStamp | undefined;
+  /** If another transit key has taken the item's name, this is a path to which it can be recovered instead. */
+  readonly alternativePath?: string;
   /** If the item is an engine, this is the snapshot that contains the engine. */
   readonly engineSnapshot?: Snapshot;
   readonly needsRaw?: boolean;

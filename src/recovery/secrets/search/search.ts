@@ -44,7 +44,9 @@ export async function searchSnapshots(
   const differences: Difference[] = [];
   for (const request of wanted.items) {
     const found = state
-      ? await planChosenState(context, state, request)
+      ? (await planChosenState(context, state, request)).map((item) =>
+          suggestAlternative(recovery, state, request, item),
+        )
       : [await planLostItem(context, snapshots, request)];
     const isFolder = snapshots.some(({ reader }) => reader.folders.has(withNamespace(live, request.path)));
     for (const difference of found)
@@ -184,6 +186,21 @@ async function openHistory(
   const wholeHistory = await HistoryReader.open(recovery, live, walkFromLatest, wanted);
   for await (const { takenAt } of wholeHistory.skim()) if (takenAt <= snapshot.takenAt) break;
   return { history: wholeHistory, first: await wholeHistory.readFirst(snapshot) };
+}
+
+/** Advises a whole command, because `--to` alone does not fit a folder, or a time that was chosen from a list. */
+function suggestAlternative(
+  { formatCommand }: Recovery,
+  { before, earlier }: ChosenState,
+  request: RecoveryRequest,
+  difference: Difference,
+): Difference {
+  const { path, state, alternativePath } = difference;
+  if (!alternativePath || !(state instanceof SnapshotError)) return difference;
+  const sourcePath = `${request.path}${path.slice(request.targetPath.length)}`;
+  const command = formatCommand(before ?? earlier!.snapshot.name, sourcePath, alternativePath);
+  const advice = `to recover the old key under another name, run: ${command}`;
+  return { ...difference, state: state.reworded({ advice }) };
 }
 
 /** Throws if another type of engine was at one of these paths. */

@@ -50,6 +50,7 @@ describe('a folder', () => {
   });
 
   it.each([
+    [['q']],
     [['']],
     [['y']],
     [['7']],
@@ -60,6 +61,14 @@ describe('a folder', () => {
     const { code } = await recoverInTerminal([`${mount}/`], answers);
 
     expect([code, await served('db', 'api')]).toEqual([5, [undefined, undefined]]);
+  });
+
+  it('asks again after a typo, so that the keys are only typed once', async () => {
+    const { mount, served, recoverInTerminal } = await loseTwoSecrets();
+
+    const { questions } = await recoverInTerminal([`${mount}/`], ['11', '1', 'y']);
+
+    expect([questions, await served('db')]).toEqual([['key', 'change', 'change', 'write'], ['db']]);
   });
 
   it('stays as it is with --yes, and the printed command recovers the latest change', async () => {

@@ -236,15 +236,15 @@ describe('a folder', () => {
   });
 
   it.each([
-    ['an old', 0, 0],
-    ['the latest', 1, 5],
-  ])('that seems complete names %s snapshot that is damaged', async (_, index, code) => {
+    ['an old', 0],
+    ['the latest', 1],
+  ])('that seems complete names %s snapshot that is damaged', async (_, index) => {
     const { mount, host, put, recover } = await createFixture();
     await put('db', 'value');
     const damaged = [await host.take(), await host.take()][index]!;
     await writeFile(join(host.destination, damaged), 'short');
     expect(await recover(`${mount}/`)).toMatchObject({
-      code,
+      code: 5,
       problems: [{ message: expect.stringContaining(damaged) }],
     });
   });

@@ -186,7 +186,10 @@ describe('recover', () => {
     const fixture = await createRecoveryFixture(node, { canary: 'birds/canary' });
     await fixture.take();
     await fixture.take();
-    expect(await recover(fixture, 'birds/')).toMatchObject({ rows: [], problems: [] });
+    expect(await recover(fixture, 'birds/')).toMatchObject({
+      code: 0,
+      problems: [{ message: expect.stringMatching(/^nothing was deleted or overwritten/) }],
+    });
     await request('DELETE', 'sys/mounts/cages');
     await recover(fixture, 'cages/');
     const verify = ['verify', '--json', '--config', fixture.config, '--keys', `${fixture.directory}/keys`];

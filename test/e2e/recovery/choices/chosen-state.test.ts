@@ -134,6 +134,17 @@ describe('a time between two snapshots', () => {
     expect(output).toMatchObject({ code: 1, problems: [{ code: 'not_found' }] });
   });
 
+  it('does not call a secret missing that was only created later', async () => {
+    const { mount, host, put, recover } = await createEngineFixture(node);
+    await host.take();
+    const time = await now();
+    await put('db', 'value');
+
+    const { rows } = await recover(`${mount}/db`, '--before', time);
+
+    expect(rows).toEqual([{ path: `${mount}/db`, result: 'not found' }]);
+  });
+
   it('means the last snapshot before it in KV version 1, and the plan says so', async () => {
     const { mount, host, put, served, recover } = await createEngineFixture(node, 'kv');
     await put('db', 'first');

@@ -11,10 +11,10 @@ import { withNamespace } from '../live-cluster.ts';
 import { findKeyLoss, parseKeyBackup } from '../transit-key.ts';
 import { listItems } from './canary-paths.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
-import { readVaultVersions } from './vault-versions.ts';
+import { readVersionsBelow } from './vault-versions.ts';
 import { isSameVersion, wasServed } from './versions.ts';
 
-export interface Change {
+export interface PathChange {
   readonly what: string;
   readonly when: string;
   /** The time that names the state before this change. */
@@ -36,13 +36,23 @@ interface ItemEvent {
   /** Only KV version 2 records a time, and only for a write and a soft deletion. */
   readonly time?: Date | undefined;
   readonly versionNumber?: number;
+  /** This is set if the overwritten version was already deleted. Only a time before that names its value. */
+  readonly servedUntil?: Date | undefined;
 }
 
 const NOTHING: State = { time: new Date(0), items: new Map() };
 
-/** Returns the changes that the metadata of a single secret shows, latest first. */
-export function listVersionChanges(path: string, versions: Item['versions'], now: Date): readonly Change[] {
-  return compareStates(path, NOTHING, { time: now, items: new Map([[path, { versions }]]) });
+/**
+ * Returns the changes that the metadata of a single secret shows, latest first. They end at a destroyed version,
+ * because only the snapshots show until when Vault served it.
+ */
+export function listVersionChanges(
+  path: string,
+  versions: Item['versions'],
+  now: Date,
+): readonly PathChange[] {
+  const intact = versions.slice(versions.findLastIndex(({ isDestroyed }) => isDestroyed) + 1);
+  return compareStates(path, NOTHING, { time: now, items: new Map([[path, { versions: intact }]]) });
 }
 
 /**
@@ -53,7 +63,7 @@ export async function* readChanges(
   context: SearchContext,
   first: DecryptedSnapshot,
   path: string,
-): AsyncGenerator<readonly Change[], boolean> {
+): AsyncGenerator<readonly PathChange[], boolean> {
   const { history, live } = context;
   const fullPath = withNamespace(live, path);
   let newer = await readVaultState(context, first, path);
@@ -83,7 +93,7 @@ async function readVaultState(
   const items = await recovery.progress.track('comparing with the cluster', async () => {
     const isVersioned = (await kv.requireEngine(live, path)).kind === 'versioned';
     return isVersioned
-      ? await readVaultVersions(context, path, stored.keys())
+      ? await readVersionsBelow(context, path, stored.keys())
       : await readUnversionedItems(context, path, { ...latest, secrets: stored });
   });
   return { time: recovery.host.clock.now(), items, engineUuid: history.findEngineUuid(fullPath) };
@@ -109,7 +119,7 @@ async function readUnversionedItems(
 }
 
 /** Returns the changes between two states, latest first. A folder has at most one of each kind. */
-function compareStates(wantedPath: string, older: State, newer: State): readonly Change[] {
+function compareStates(wantedPath: string, older: State, newer: State): readonly PathChange[] {
   const paths = [...new Set([...older.items.keys(), ...newer.items.keys()])].sort();
   const events = paths.flatMap((path) => listEvents(path, older, newer));
   const groups = wantedPath.endsWith('/')
@@ -131,9 +141,14 @@ function listEvents(path: string, older: State, newer: State): readonly ItemEven
   );
 
   const events: ItemEvent[] = [];
-  for (const version of written)
-    if (wasThere || version !== versions[0])
-      events.push({ kind: 'overwritten', path, time: version.createdAt, versionNumber: version.number });
+  for (const version of written) {
+    const previous = versions[versions.indexOf(version) - 1];
+    // If the previous version was already gone in the older state, this write has replaced nothing.
+    if (!wasThere && !(previous && written.includes(previous))) continue;
+    const { createdAt: time, number: versionNumber } = version;
+    const servedUntil = previous?.deletedAt && previous.deletedAt < time ? previous.deletedAt : undefined;
+    events.push({ kind: 'overwritten', path, time, versionNumber, servedUntil });
+  }
   if (wasThere && isThere && written.length === 0 && hasOtherValue(oldItem!, newItem!))
     events.push({ kind: 'overwritten', path });
 
@@ -162,15 +177,19 @@ function hasOtherValue(older: Item, newer: Item): boolean {
   return !olderKey || !newerKey || findKeyLoss(olderKey, newerKey) !== undefined;
 }
 
-function toChange(wantedPath: string, events: readonly ItemEvent[], older: State, newer: State): Change {
+function toChange(wantedPath: string, events: readonly ItemEvent[], older: State, newer: State): PathChange {
   // Without a recorded time, a secret was overwritten as early as possible, so that the state before has its old
   // value. It was deleted as late as possible, so that the state before has its last value.
   const assumedMs = events[0]!.kind === 'deleted' ? newer.time.getTime() : older.time.getTime() + 1;
   const timesMs = events.map(({ time }) => time?.getTime() ?? assumedMs).sort((a, b) => a - b);
-  const before = new Date(timesMs[0]!);
+  const earliest = new Date(timesMs[0]!);
+  const before = events.reduce(
+    (time, { servedUntil = time }) => (servedUntil < time ? servedUntil : time),
+    earliest,
+  );
 
   const isRecorded = events.every(({ time }) => time !== undefined);
-  const [start, end] = (isRecorded ? [before, new Date(timesMs.at(-1)!)] : [older.time, newer.time]).map(
+  const [start, end] = (isRecorded ? [earliest, new Date(timesMs.at(-1)!)] : [older.time, newer.time]).map(
     formatTime,
   );
   const when = start === end ? `at ${start}` : `between ${start} and ${end}`;

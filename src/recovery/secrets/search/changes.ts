@@ -195,13 +195,13 @@ function toChange(wantedPath: string, events: readonly ItemEvent[], older: State
   const when = start === end ? `at ${start}` : `between ${start} and ${end}`;
   const isNewEngine = older.engineUuid && newer.engineUuid && older.engineUuid !== newer.engineUuid;
   const cause = isNewEngine ? '; the engine was replaced' : '';
-  return { what: `${describeEvents(wantedPath, events)}${cause}`, when, before };
+  return { what: `${describeEvents(wantedPath, events, older)}${cause}`, when, before };
 }
 
-function describeEvents(wantedPath: string, events: readonly ItemEvent[]): string {
-  const { kind, versionNumber } = events[0]!;
+function describeEvents(wantedPath: string, events: readonly ItemEvent[], older: State): string {
+  const { kind, path, versionNumber } = events[0]!;
   if (!wantedPath.endsWith('/')) return versionNumber ? `version ${versionNumber} written` : kind;
-  const names = [...new Set(events.map(({ path }) => path.slice(wantedPath.length)))];
-  const isPolicy = wantedPath.includes('sys/policies/acl/');
-  return `${formatCount(names.length, isPolicy ? 'item' : 'secret')} ${kind} (${listNames(names)})`;
+  const names = [...new Set(events.map((event) => event.path.slice(wantedPath.length)))];
+  const { kind: itemKind = 'KV secret' } = older.items.get(path) ?? {};
+  return `${formatCount(names.length, itemKind === 'KV secret' ? 'secret' : 'item')} ${kind} (${listNames(names)})`;
 }

@@ -148,7 +148,9 @@ export async function planWithSnapshots(
     if (!chooseChange) throw forgottenSlashError(path);
     recovery.print(`${path}: is a folder`);
     const request = { ...task.request, path: `${path}/`, targetPath: `${targetPath}/` };
-    const folderTask = (await planWithVault(planner, request)) as SnapshotTask;
+    const folderTask: SnapshotTask = request.isStateChosen
+      ? { kind: 'search', request }
+      : { kind: 'needs a choice', request, known: [] };
     differences.push(
       ...(await planWithSnapshots(planner, snapshot, sources, { tasks: [folderTask], engines: [] })),
     );

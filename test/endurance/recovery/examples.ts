@@ -115,6 +115,11 @@ export const EXAMPLES: Readonly<Record<string, Example>> = {
     steps: [write, snapshot, write, failover, snapshot, purge],
     runs: [refused, recovered(1)],
   },
+  'treats a restore on three nodes like a failover': {
+    threeNodes: 'leader',
+    steps: [snapshot, write, restore, { kind: 'enable' }],
+    runs: [refused, recovered(1)],
+  },
   'undoes a restore that has rolled back a secret': {
     steps: [write, snapshot, write, restore],
     runs: [refused, recovered(2)],

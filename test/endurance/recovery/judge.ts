@@ -86,9 +86,13 @@ export function toServed(engines: readonly ModelEngine[]): Served {
   return served;
 }
 
-/** Whether the host of the recovery might lack a snapshot. Any command can fail then, but never with wrong data. */
-function hasObstacle({ hasFaults, formerLeader, history: { threeNodes = 'leader' } }: Model): boolean {
-  return hasFaults || formerLeader !== undefined || threeNodes !== 'leader';
+/**
+ * Whether the host of the recovery might lack a snapshot. Any command can fail then, but never with wrong data. A
+ * restore resets the leader's `active_time`, so on three nodes, it cannot be told from a failover.
+ */
+function hasObstacle({ hasFaults, formerLeader, snapshots, history: { threeNodes } }: Model): boolean {
+  const hasLedThroughout = formerLeader === undefined && snapshots.every(({ restored }) => !restored);
+  return hasFaults || (threeNodes !== undefined && !(threeNodes === 'leader' && hasLedThroughout));
 }
 
 /** Returns the descriptions whose condition is true. */

@@ -23,7 +23,7 @@ beforeAll(async () => {
 afterAll(() => autoUnsealed?.remove());
 
 async function startWithKms(extraConfig: string): Promise<VaultNode> {
-  const node = await emptyVaultForTest({ extraConfig });
+  const node = await emptyVaultForTest({ extraConfig, isBare: true });
   await node.initWithKms(1, 1);
   return node;
 }
@@ -32,9 +32,10 @@ for (const seal of ['Shamir keys', 'auto-unseal'])
   itConcurrent(`asks for the directory of the audit log, and then continues, with ${seal}`, async () => {
     const usesKms = seal === 'auto-unseal';
     const extraConfig = `${usesKms ? kmsSeal : ''}\nunsafe_allow_api_audit_creation = true`;
+    // The servers are bare, because a second device that works would let the node become active.
     const [source, server] = await Promise.all([
-      usesKms ? startWithKms(extraConfig) : vaultForTest({ extraConfig }),
-      emptyVaultForTest({ extraConfig }),
+      usesKms ? startWithKms(extraConfig) : vaultForTest({ extraConfig, isBare: true }),
+      emptyVaultForTest({ extraConfig, isBare: true }),
     ]);
     const logs = join(await scratchDirectory(), 'logs');
     await mkdir(logs);

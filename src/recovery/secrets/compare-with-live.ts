@@ -95,7 +95,11 @@ async function compareItem(
   // one request.
   const served = wanted && (await kv.readWithVersion(store, path));
   const item = { path, version: secret?.version };
-  if (served && kv.isSameValue(served.value, wanted.value) && !(await hasOtherSettings(wanted, comparison)))
+  if (
+    served &&
+    kv.isServedAlike(store, served.value, wanted.value) &&
+    !(await hasOtherSettings(wanted, comparison))
+  )
     return { ...item, state: 'same' };
 
   const current = await kv.readLive(store, path);
@@ -218,11 +222,12 @@ async function compareKey(
   }
   const fact =
     state === 'trimmed' ? 'exists, but its old versions were trimmed' : 'exists, but might be another key';
+  const alternativePath = `${path}-old`;
   const otherKey = new SnapshotError('refused', fact, {
     subject: path,
-    advice: `recover the old key under another name: add --to ${toShellWord(`${path}-old`)}`,
+    advice: `recover the old key under another name: add --to ${toShellWord(alternativePath)}`,
   });
-  return { path, state: otherKey };
+  return { path, state: otherKey, alternativePath };
 }
 
 /**

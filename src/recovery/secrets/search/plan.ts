@@ -9,28 +9,30 @@
 // `versions.ts` compares versions, `canary-paths.ts` names the daemon's own secrets, and `list-versions.ts` is
 // for `recover --versions`.
 
+import { formatTime } from '../../../base/units.ts';
 import { ignoreFailure } from '../../../errors.ts';
 import * as kv from '../../../vault/kv.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { SnapshotSelector } from '../../select/candidates.ts';
 import { withLatestIntact } from '../../select/choose.ts';
+import { OtherNodes } from '../../select/other-nodes.ts';
 import type { Snapshot } from '../../select/read-snapshot.ts';
 import { readTimelineSince } from '../../select/read-timeline.ts';
 import { TimelineWalk, type WalkRequest } from '../../select/timeline-walk.ts';
 import { forgottenSlashError } from '../check-request.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import { existsForOperator, type LiveCluster } from '../live-cluster.ts';
-import { type Change, listVersionChanges, readChanges } from './changes.ts';
+import { listVersionChanges, type PathChange, readChanges } from './changes.ts';
 import type { SearchContext } from './history-reader.ts';
 import { explainNotFound } from './last-value.ts';
 import { openSearch, searchSnapshots } from './search.ts';
 import type { SourceCheck } from './source-check.ts';
-import { planFromVault, readVersions } from './vault-versions.ts';
+import { planFromVault, readVersionsOfSecret } from './vault-versions.ts';
 
 /** Lets the operator choose a change, and returns the time before it. They can only answer `older` if allowed. */
 export type ChooseChange = (
   path: string,
-  changes: readonly Change[],
+  changes: readonly PathChange[],
   mightHaveOlder: boolean,
 ) => Promise<Date | 'older'>;
 
@@ -48,7 +50,11 @@ export type SnapshotTask =
   | { readonly kind: 'search'; readonly request: RecoveryRequest }
   | { readonly kind: 'chosen time'; readonly request: RecoveryRequest; readonly before: Date }
   /** The operator has already seen the changes in `known`. */
-  | { readonly kind: 'needs a choice'; readonly request: RecoveryRequest; readonly known: readonly Change[] };
+  | {
+      readonly kind: 'needs a choice';
+      readonly request: RecoveryRequest;
+      readonly known: readonly PathChange[];
+    };
 
 /** Plans a request without any snapshot, or says what is left to do with snapshots. */
 export async function planWithVault(
@@ -61,7 +67,7 @@ export async function planWithVault(
   if (selector.snapshot) return search;
   if (selector.before) return (await planVersionAt(planner, request, selector.before)) ?? search;
 
-  const versions = await readVersions(live, path);
+  const versions = await readVersionsOfSecret(live, path);
   const isLost = !path.endsWith('/') && !(await existsForOperator(await kv.requireEngine(live, path), path));
   if (isLost)
     return (versions.length > 0 && (await planFromVault(live, request, versions.at(-1)!))) || search;
@@ -75,13 +81,33 @@ export async function planWithVault(
 
 /** Plans the version that a secret had right before this time, if Vault still has it. */
 async function planVersionAt({ recovery, live }: Planner, request: RecoveryRequest, before: Date) {
-  const version = (await readVersions(live, request.path)).findLast(({ createdAt }) => createdAt < before);
+  const versions = await readVersionsOfSecret(live, request.path);
+  const version = versions.findLast(({ createdAt }) => createdAt < before);
   if (!version || (version.deletedAt && version.deletedAt < before)) return undefined;
-  // After a restore, Vault no longer knows the versions that it had at that time.
-  const timeline = await ignoreFailure(readTimelineSince(recovery, before), recovery.signal);
+  const plan = await planFromVault(live, request, version);
+  // A write or deletion at that very time, as in the list of changes, proves that Vault had these versions then.
+  const isProven = versions.some(({ createdAt, deletedAt }) =>
+    [createdAt, deletedAt].map(Number).includes(Number(before)),
+  );
+  return !plan || isProven || (await rulesOutRestore(recovery, before)) ? plan : undefined;
+}
+
+/** After a restore, Vault no longer knows the versions that it had before. In case of doubt, the operator decides. */
+async function rulesOutRestore(recovery: Recovery, since: Date): Promise<boolean> {
+  const timeline = await ignoreFailure(readTimelineSince(recovery, since), recovery.signal);
   if (!timeline) recovery.print('cannot list the snapshots, so a restore since that time would go unnoticed');
-  if (timeline?.entries.some(({ safetySnapshot }) => safetySnapshot)) return undefined;
-  return await planFromVault(live, request, version);
+  const { entries = [], listed = [] } = timeline ?? {};
+  const reasons = listed.map(({ manifest }) => manifest?.reason);
+  if (reasons.includes('before a restore') || reasons.includes('after a restore')) return false;
+  const isSingleNode = listed[0]?.manifest?.raft_nodes.length === 1;
+  const gap =
+    entries.find(({ candidates }) => candidates.length === 0)?.gaps[0] ??
+    (isSingleNode ? undefined : await new OtherNodes().findGapSince(recovery, since));
+  if (!gap) return true;
+  recovery.print(
+    `cannot tell whether the cluster was restored since ${formatTime(since)}: ${gap.error.message}`,
+  );
+  return (await recovery.confirm?.('If it was not, Vault still has the right version. Use that?')) ?? false;
 }
 
 /**
@@ -147,7 +173,8 @@ async function planChoice(
     sources,
   );
   const changes = [...known];
-  const isNew = ({ before }: Change) => !changes.some((other) => other.before.getTime() === before.getTime());
+  const isNew = ({ before }: PathChange) =>
+    !changes.some((other) => other.before.getTime() === before.getTime());
   const steps = readChanges(context, first, path);
   let choice: Date | 'older' = 'older';
   try {
@@ -189,7 +216,7 @@ async function planTime(
 function describeChoices(
   { formatCommand }: Recovery,
   { path, targetPath }: RecoveryRequest,
-  changes: readonly Change[],
+  changes: readonly PathChange[],
 ): Difference {
   const choices = changes.map(({ what, when, before }) => ({
     subject: path,

@@ -185,7 +185,7 @@ async function planChoice(
       if (step.done && changes.length === 0)
         return [
           step.value
-            ? await describeNoChange(context, targetPath)
+            ? await describeNoChange(context, request, snapshot)
             : await explainNotFound(context, targetPath),
         ];
       const added = step.done ? [] : step.value.filter(isNew);
@@ -231,9 +231,21 @@ function describeChoices(
   return { path: targetPath, state: 'needs a choice', caveats: [...choices, older] };
 }
 
-async function describeNoChange({ recovery, sources }: SearchContext, path: string): Promise<Difference> {
-  const [gap] = await sources.walk.findGaps(recovery);
+async function describeNoChange(
+  { recovery, sources }: SearchContext,
+  { path, targetPath }: RecoveryRequest,
+  latest: Snapshot,
+): Promise<Difference> {
   const fact = 'nothing was deleted or overwritten, compared with these snapshots';
+  if (path !== targetPath) {
+    const fix = `to copy it from the latest snapshot, run: ${recovery.formatCommand(latest.name, path)}`;
+    return {
+      path: targetPath,
+      state: 'needs a choice',
+      caveats: [{ subject: path, code: 'refused', message: fact, fix }],
+    };
+  }
+  const [gap] = await sources.walk.findGaps(recovery);
   const caveat: Caveat = gap
     ? {
         subject: path,

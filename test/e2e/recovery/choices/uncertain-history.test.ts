@@ -64,6 +64,18 @@ it('lists both changes of a secret in a folder that was overwritten and then del
   ]);
 });
 
+it('needs a state to copy an unchanged secret to another path', async () => {
+  const { mount, host, put, served, recover, runPrinted } = await createEngineFixture(node);
+  await put('db', 'value');
+  await host.take();
+
+  const refused = await recover(`${mount}/db`, '--to', `${mount}/copy`);
+
+  expect([refused.code, await served('copy')]).toEqual([5, [undefined]]);
+  expect((await runPrinted(printedCommands(refused)[0])).code).toBe(0);
+  expect(await served('copy')).toEqual(['value']);
+});
+
 it('asks again after a typo in the choice, without asking for the keys again', async () => {
   const { mount, host, put, purge, served, recoverInTerminal } = await createEngineFixture(node);
   await put('db', 'right');

@@ -37,7 +37,8 @@ itConcurrent('bootstraps Vault after a restart, and OpenBao after a rekey', asyn
   expect(await bootstrap('--snapshot', file)).toMatchObject({ code: 0, rows: [{ result: 'restored' }] });
   expect(await secretOf(server)).toBe('kept');
 
-  const openbao = await emptyVaultForTest({ binary: await serverBinary(OPENBAO) });
+  // The snapshot brings Vault's audit device, so OpenBao must not declare one with the same path.
+  const openbao = await emptyVaultForTest({ binary: await serverBinary(OPENBAO), isBare: true });
   const moveToOpenBao = async () => {
     const { take, call, config } = await createRecoveryFixture(server, { addr: openbao.address });
     await take();

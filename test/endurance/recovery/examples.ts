@@ -120,6 +120,11 @@ export const EXAMPLES: Readonly<Record<string, Example>> = {
     steps: [snapshot, write, restore, { kind: 'enable' }],
     runs: [refused, recovered(1)],
   },
+  'offers the later snapshot despite a gap if only that has the secret': {
+    before: 3,
+    steps: [{ ...write, name: SIBLING }, snapshot, write, snapshot, snapshot, purge, damagePrevious],
+    runs: [refused, recovered(2)],
+  },
   'undoes a restore that has rolled back a secret': {
     steps: [write, snapshot, write, restore],
     runs: [refused, recovered(2)],

@@ -117,9 +117,12 @@ export async function planChosenState(
     return [await explainNotFound(context, targetPath, earlier, describeAbsence(state))];
 
   const bySource = Map.groupBy(served, ({ stored }) => stored?.source);
+  // A refusal offers the snapshot that was checked. So if only the later one has anything, it takes over the gaps.
+  const isOnlyLater = !bySource.has(undefined) && listServed(context, { earlier }, fullPath).length === 0;
+  const gaps = isOnlyLater && earlier ? await sources.walk.findGaps(recovery, earlier.snapshot) : [];
   let refusal: SnapshotError | undefined;
-  for (const source of new Set([earlier, ...bySource.keys()]))
-    if (source) refusal ??= await sources.findRefusal(recovery, live, source.snapshot, { path, gaps: [] });
+  for (const source of isOnlyLater ? bySource.keys() : new Set([earlier, ...bySource.keys()]))
+    if (source) refusal ??= await sources.findRefusal(recovery, live, source.snapshot, { path, gaps });
   if (refusal) return [{ path: targetPath, state: refusal, takenAt: earlier?.takenAt }];
 
   const differences: Difference[] = [];

@@ -42,7 +42,7 @@ itConcurrent('moves a cluster with an external plugin, by the advice of the rehe
   onTestFinished(() => source.end());
   const { path } = await source.repository('backups');
   const extraConfig = `plugin_directory = "${source.directory}"\nplugin_auto_register = false`;
-  const server = await emptyVaultForTest({ binary: openbao, extraConfig });
+  const server = await emptyVaultForTest({ binary: openbao, extraConfig, isBare: true });
   const seal_file = join(await scratchDirectory(), 'seal.hcl');
   await writeFile(seal_file, '', { mode: 0o600 });
   const { fixture, bootstrap } = await loseCluster(source.vault, server, { drill: { seal_file } });
@@ -67,7 +67,7 @@ itConcurrent('moves a cluster with an external plugin, by the advice of the rehe
 itConcurrent('passes the rehearsal from Vault 2.0, and warns about its agent registry', async () => {
   const openbao = await serverBinary(OPENBAO);
   const source = await vaultForTest({ binary: await serverBinary(VAULT_2) });
-  const server = await emptyVaultForTest({ binary: openbao });
+  const server = await emptyVaultForTest({ binary: openbao, isBare: true });
   const { fixture, bootstrap } = await loseCluster(source, server);
 
   expect(

@@ -128,8 +128,16 @@ export class RealCluster implements Actions {
     await this.#send('DELETE', this.#isVersioned ? `${mount}metadata/${name}` : `${mount}${name}`);
   }
 
+  /** On a busy machine, the leader is sometimes elected again. Then it steps down once more. */
   async stepDown(): Promise<void> {
-    this.leader = this.#nodes.indexOf(await this.#servers.stepDown());
+    const former = this.#node;
+    const readActiveTime = async () => (await former.request('GET', 'sys/leader')).json.active_time;
+    while (this.#node === former) {
+      const activeTime = await readActiveTime();
+      await former.write('sys/step-down');
+      await former.until('the step-down', async () => (await readActiveTime()) !== activeTime);
+      this.leader = this.#nodes.indexOf(await this.#servers.leader());
+    }
     await this.#readMounts();
   }
 

@@ -23,6 +23,7 @@ const ManifestSummarySchema = v.object({
     'engines',
     'mounts',
     'namespaces',
+    'transit_engines',
     'notes',
   ]).entries,
   raft_nodes: v.array(v.string()),
@@ -91,8 +92,18 @@ export const StoredSnapshotSchema = v.object({
 export type StoredSnapshot = Parsed<typeof StoredSnapshotSchema>;
 
 export function summarizeManifest(manifest: Manifest): ManifestSummary {
-  const { raft_servers, recipients, canary, records, engines, mounts, namespaces, notes, ...summary } =
-    manifest;
+  const {
+    raft_servers,
+    recipients,
+    canary,
+    records,
+    engines,
+    mounts,
+    namespaces,
+    transit_engines,
+    notes,
+    ...summary
+  } = manifest;
   return {
     ...summary,
     raft_nodes: raft_servers.map(({ id }) => id),

@@ -65,7 +65,7 @@ export async function checkEngine(
   timeline: Timeline,
 ): Promise<void> {
   const isAuthMethod = path.startsWith('auth/');
-  if (!isAuthMethod && (await isRecordedAsKv(recovery, live, path, timeline))) return;
+  if (!isAuthMethod && (await isRecordedAsKvOrTransit(recovery, live, path, timeline))) return;
   try {
     await requireRawAccess(live, path);
     // Test that an isolated server starts on this host. Skip the test if the configuration key "drill.server"
@@ -80,10 +80,10 @@ export async function checkEngine(
 }
 
 /**
- * Whether the manifests of the snapshots record a disabled engine as KV, which needs no unseal keys. A manifest
+ * Whether the manifests record a disabled engine as KV or transit. Reading them needs no unseal keys. A manifest
  * only has the paths of the engines if the daemon was allowed to read `sys/mounts`.
  */
-async function isRecordedAsKv(
+async function isRecordedAsKvOrTransit(
   recovery: Recovery,
   live: LiveCluster,
   path: string,
@@ -95,6 +95,7 @@ async function isRecordedAsKv(
     const manifest = (await ignoreFailure(readManifests(signal), signal))?.manifest;
     for (const [uuid, mount] of Object.entries(manifest?.mounts ?? {})) {
       if (mount !== withNamespace(live, path) || enabledUuids.has(uuid)) continue;
+      if (manifest?.transit_engines?.includes(uuid)) return true;
       return manifest?.engines?.[uuid]?.type.startsWith('kv-') ?? false;
     }
   }

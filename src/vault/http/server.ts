@@ -191,7 +191,7 @@ export class Server {
       method,
       url: new URL(`${this.endpoint.base}/v1/${path}`),
       // If Vault refuses an upload while we are sending, it resets the connection, and its response is often lost.
-      // So ask first.
+      // With `Expect`, Vault can refuse it before the body is sent.
       headers: { ...headersOf(transfer), ...(body && { Expect: '100-continue' }), ...headers },
       body,
     };

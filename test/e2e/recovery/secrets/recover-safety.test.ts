@@ -502,9 +502,8 @@ describe('on a terminal', () => {
     expect(ssh.screen).toContain('ssh/: needs sys/raw');
 
     const transit = startInTerminal(fixture, ['recover', 'keys/']);
-    await transit.until('Is keys/ a KV or transit engine? [y/N] ');
-    transit.type('y\r');
     await transit.until('key 1 of 3: ');
+    expect(transit.screen).not.toContain('sys/raw');
 
     const notes = startInTerminal(fixture, ['recover', 'notes/']);
     await notes.until('key 1 of 3: ');

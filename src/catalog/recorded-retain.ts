@@ -37,6 +37,20 @@ export type LowerRetain = Parsed<typeof LowerRetainSchema>;
 
 const WAITING_PERIOD_MS = 2 * DAY_MS;
 
+/**
+ * Returns the rule that retention applies. If that keeps more than the node's own rule, `until` says when the
+ * node's rule is going to replace it.
+ */
+export function findPolicy(
+  own: RetentionPolicy,
+  recorded: Parameters<typeof recordRetain>[0] | undefined,
+  now: Date,
+): { readonly policy: RetentionPolicy; readonly until: string | undefined } {
+  const context = { retain: own, isRetainConfirmed: false, node: '', now };
+  const { retain, lower_retain } = recordRetain(recorded ?? { retain: null, lower_retain: null }, context);
+  return { policy: retain, until: lower_retain?.applies_at ?? undefined };
+}
+
 export interface RetainContext {
   /** This node's setting `retain`. */
   readonly retain: RetentionPolicy;

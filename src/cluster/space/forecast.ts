@@ -3,6 +3,7 @@
 
 import { averageIntervalMs } from '../../base/time/schedule.ts';
 import { DAY_MS, formatBytes, formatCount, HOUR_MS } from '../../base/units.ts';
+import { findPolicy } from '../../catalog/recorded-retain.ts';
 import { actualIntervalMs } from '../../catalog/retention.ts';
 import { keepsEverything, type RetentionPolicy } from '../../configuration/keys/retention.ts';
 import type { SnapshotError } from '../../errors.ts';
@@ -37,12 +38,15 @@ export function forecastGrowth(space: Space, { destinations, listed, spaces, now
   let eventually = 0;
   for (const { storage, retain, rule, expiresAfterMs = Number.POSITIVE_INFINITY } of destinations) {
     if (!sharing.some(({ destination }) => destination === storage.name)) continue;
-    const { snapshots = [], count = snapshots.length } =
-      listed.find(({ name }) => name === storage.name) ?? {};
+    const {
+      snapshots = [],
+      count = snapshots.length,
+      catalog,
+    } = listed.find(({ name }) => name === storage.name) ?? {};
     const everyMs = actualIntervalMs(averageIntervalMs(rule, now), snapshots, now);
     const maxCount = Math.ceil(expiresAfterMs / everyMs);
-    const countAdded = (historyMs: number) =>
-      Math.max(0, Math.min(maxCount, countRetained(retain, everyMs, historyMs)) - count);
+    const countAdded = (policy: RetentionPolicy, historyMs: number) =>
+      Math.max(0, Math.min(maxCount, countRetained(policy, everyMs, historyMs)) - count);
 
     const runs = Math.min(
       MAX_LOOKAHEAD_RUNS,
@@ -50,8 +54,13 @@ export function forecastGrowth(space: Space, { destinations, listed, spaces, now
     );
     const oldest = snapshots.at(-1);
     const historyMs = Math.max(count * everyMs, oldest ? now.getTime() - Date.parse(oldest.taken_at) : 0);
-    soon += Math.min(runs, countAdded(historyMs + runs * everyMs));
-    eventually += countAdded(Number.POSITIVE_INFINITY);
+    const countAddedIn = (runCount: number, policy: RetentionPolicy) =>
+      Math.min(runCount, countAdded(policy, historyMs + runCount * everyMs));
+    // A lower `retain` has to wait, and the disk can fill in the meantime.
+    const { policy, until } = findPolicy(retain, catalog, now);
+    const waitingRuns = until ? Math.ceil((Date.parse(until) - now.getTime()) / everyMs) : 0;
+    soon += Math.max(countAddedIn(runs, retain), countAddedIn(Math.min(runs, waitingRuns), policy));
+    eventually += countAdded(retain, Number.POSITIVE_INFINITY);
   }
   return { soon, eventually };
 }

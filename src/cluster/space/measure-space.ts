@@ -3,6 +3,7 @@
 // `refresh-disks.ts` records the result in the cluster's state.
 
 import { bestEffort } from '../../base/async/timeout.ts';
+import type { Catalog } from '../../catalog/catalog.ts';
 import { SnapshotError } from '../../errors.ts';
 import { isVerifiedRegularSnapshot, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import {
@@ -22,6 +23,7 @@ export interface ListedDestination {
   readonly snapshots: readonly StoredSnapshot[];
   /** How many there are, if `snapshots` only has the latest. */
   readonly count?: number;
+  readonly catalog?: Catalog | undefined;
 }
 
 /** Returns the size of the latest snapshot at any destination. Forecasts use it. */

@@ -4,6 +4,7 @@
 import { expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import type { Destination } from '../../../src/cluster/cluster.ts';
+import { retentionJob } from '../../../src/cluster/jobs/retention-job.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import type { Manifest } from '../../../src/snapshot/manifest.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
@@ -15,6 +16,7 @@ import {
   checkNow,
   createClusterFixture,
   destinationOf,
+  taskOf,
 } from '../../support/fixtures/cluster-fixture.ts';
 
 interface History {
@@ -34,6 +36,14 @@ async function createFixture({ everyMs, reason }: History, settings: Partial<Des
   return { disk, fixture: await createClusterFixture([destinationOf(local, settings)], { clock }) };
 }
 
+/** Returns the same node after a reload with `retain: last`. */
+function withRetain(fixture: ClusterFixture, last: number): ClusterFixture {
+  const { cluster, state } = fixture;
+  const destinations = [{ ...cluster.destinations[0]!, retain: { ...KEEP_ALL, last } }];
+  const outdated = state.destinations.map((destination) => ({ ...destination, is_outdated: true }));
+  return { ...fixture, cluster: { ...cluster, destinations }, state: { ...state, destinations: outdated } };
+}
+
 async function hasWarning(fixture: ClusterFixture): Promise<boolean> {
   const { disks = [] } = await checkNow(fixture);
   return disks.some(({ destination, shortage }) => destination === 'local' && shortage);
@@ -46,6 +56,25 @@ it('warns until there is more space, even after a failover', async () => {
   expect(await hasWarning(fixture)).toBe(true);
   disk.freeBytes = 1000;
   expect(await hasWarning(fixture)).toBe(false);
+});
+
+it('still warns after "retain" was lowered, because the recorded rule applies for two more days', async () => {
+  const { disk, fixture } = await createFixture(HOURLY);
+  disk.freeBytes = 300;
+  await retentionJob(fixture.cluster).run(taskOf(await checkNow(fixture)));
+
+  const lowered = withRetain(fixture, 5);
+  expect(await hasWarning(lowered)).toBe(true);
+  await retentionJob(lowered.cluster).run(taskOf(lowered.state));
+  expect(await hasWarning(withRetain(lowered, 5))).toBe(true);
+});
+
+it('does not warn if the space lasts until a lower "retain" applies', async () => {
+  const { disk, fixture } = await createFixture(HOURLY);
+  disk.freeBytes = 600;
+  await retentionJob(fixture.cluster).run(taskOf(await checkNow(fixture)));
+  expect(await hasWarning(fixture)).toBe(true);
+  expect(await hasWarning(withRetain(fixture, 5))).toBe(false);
 });
 
 it('does not warn if a script deletes the old snapshots in time', async () => {

@@ -25,10 +25,12 @@ import {
   type SnapshotFolder,
 } from '../storage/snapshots/folder.ts';
 import {
+  applyVerification,
   fingerprintFiles,
   readSnapshotMetadata,
   type SnapshotObject,
   toPreviousFindings,
+  type Verification,
 } from './snapshot-metadata.ts';
 
 /**
@@ -83,11 +85,12 @@ export interface ListOptions {
    * include the node's own uploads, and are kept when the configuration is reloaded.
    */
   readonly earlier?: readonly StoredSnapshot[] | undefined;
+  readonly verifications?: Readonly<Record<string, Verification>> | undefined;
 }
 
 export async function listSnapshots(
   folder: SnapshotFolder,
-  { clusterId, limit = MAX_SNAPSHOTS, before, earlier = [] }: ListOptions,
+  { clusterId, limit = MAX_SNAPSHOTS, before, earlier = [], verifications = {} }: ListOptions,
   signal: AbortSignal,
 ): Promise<Listing> {
   const files = await listFiles(folder, before, signal);
@@ -98,13 +101,13 @@ export async function listSnapshots(
   const latestFirst = toSnapshotObjects(files);
   const selected = latestFirst.slice(0, limit);
   const previousByName = new Map(earlier.map((snapshot) => [snapshot.name, snapshot]));
-  const findingsByName = await readChangedMetadata(folder, selected, previousByName, signal);
+  const findingsByName = await readChangedMetadata(folder, selected, previousByName, verifications, signal);
 
   const snapshots: StoredSnapshot[] = [];
   const denied = new Map<string, SnapshotError>();
   for (const object of selected) {
     const { name } = object;
-    const findings = findingsByName.get(name);
+    const findings = applyVerification(findingsByName.get(name), verifications[name]);
     const snapshot = toStoredSnapshot(folder, object, findings, clusterId);
     snapshots.push(previousByName.get(name)?.is_own_upload ? { ...snapshot, is_own_upload: true } : snapshot);
     if (findings?.denied) denied.set(name, findings.denied);
@@ -255,13 +258,15 @@ async function readChangedMetadata(
   folder: SnapshotFolder,
   latestFirst: readonly SnapshotObject[],
   previousByName: ReadonlyMap<string, StoredSnapshot>,
+  verifications: Readonly<Record<string, Verification>>,
   signal: AbortSignal,
 ): Promise<SnapshotCache> {
   // Work with a copy of the cache, because a concurrent listing might delete entries.
   const findingsByName = new Map(folder.cache);
 
   const read = async (object: SnapshotObject) => {
-    const previous = findingsByName.get(object.name) ?? toPreviousFindings(previousByName.get(object.name));
+    const cached = applyVerification(findingsByName.get(object.name), verifications[object.name]);
+    const previous = cached ?? toPreviousFindings(previousByName.get(object.name));
     const findings = await readSnapshotMetadata(folder, object, previous, signal);
     findingsByName.set(object.name, findings);
     folder.cache.set(object.name, findings);

@@ -1,9 +1,10 @@
 // Reads the *metadata* of a listed snapshot: its manifest and its damage marker. `listing.ts` caches the
 // result, and derives the snapshot's state from it.
 
+import * as v from 'valibot';
 import type { Fields } from '../base/fields.ts';
 import { joinKey } from '../base/object-key.ts';
-import { tryParse } from '../base/schema.ts';
+import { DateString, type Parsed, tryParse } from '../base/schema.ts';
 import { HOUR_MS } from '../base/units.ts';
 import { hasCode, SnapshotError } from '../errors.ts';
 import { damageKey } from '../snapshot/name.ts';
@@ -28,7 +29,7 @@ import { readSigned, readUntrustedField } from '../storage/snapshots/signed-file
  * The reason that is shown for a damaged snapshot. The message in its damage marker file is not shown,
  * because anyone with write access to the destination could have written that message.
  */
-export const VERIFICATION_FAILED = 'verification failed';
+const VERIFICATION_FAILED = 'verification failed';
 const UNREADABLE_MARKER = 'has a damage marker that cannot be read';
 /** The value of `checked_at` for a snapshot that has to be verified again. */
 const NEVER_CHECKED = 'never';
@@ -46,6 +47,17 @@ export interface SnapshotObject extends Omit<ListedObject, 'key'> {
   readonly time: Date;
   readonly metadata: readonly ListedObject[];
 }
+
+/** What this process found when it read a snapshot in full. A watcher stores no marker, so only it knows this. */
+export const VerificationSchema = v.object({
+  /** The `sum` of the snapshot's metadata. With another manifest or marker, the verification no longer counts. */
+  sum: v.optional(v.number()),
+  /** The snapshot's modification time at the last attempt, which can have found it gone or in an archive tier. */
+  tried_at: DateString,
+  /** The last result, and the snapshot's modification time then. */
+  result: v.optional(v.object({ is_damaged: v.boolean(), checked_at: DateString })),
+});
+export type Verification = Parsed<typeof VerificationSchema>;
 
 /** What this node knew about a snapshot before its metadata is read again. */
 type PreviousFindings = Omit<CachedSnapshot, 'sum'>;
@@ -98,6 +110,15 @@ export async function readSnapshotMetadata(
   if (!folder.signatures && JSON.stringify(summary).length > MAX_UNSIGNED_SUMMARY_LENGTH)
     return { ...findings, manifest: new SnapshotError('storage_mismatch', 'its manifest is too large') };
   return { ...findings, manifest: summary };
+}
+
+export function applyVerification(
+  findings: CachedSnapshot | undefined,
+  { sum, result }: Partial<Verification> = {},
+): CachedSnapshot | undefined {
+  if (!findings || !result || sum !== findings.sum) return findings;
+  const damage = result.is_damaged ? VERIFICATION_FAILED : undefined;
+  return { ...findings, damage, checkedAt: result.checked_at };
 }
 
 /**

@@ -5,7 +5,6 @@ import type { Semaphore } from '../../base/async/parallel.ts';
 import { joinKey } from '../../base/object-key.ts';
 import { NO_PROGRESS } from '../../base/progress.ts';
 import type { ScheduleRule } from '../../base/time/schedule.ts';
-import { VERIFICATION_FAILED } from '../../catalog/snapshot-metadata.ts';
 import { advise, cli, hasCode, ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
 import {
   differsFromManifest,
@@ -20,6 +19,7 @@ import { markSnapshot } from '../../storage/snapshots/results.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import { fractionOf } from '../due.ts';
 import { type DestinationState, type JobState, NEVER_RUN } from '../state/cluster-state.ts';
+import { withVerification } from '../state/record.ts';
 import { forEachDestination, type Job, type Task } from './job.ts';
 
 /** The share of the older snapshots that each run reads. */
@@ -101,17 +101,17 @@ function chooseSample(
  */
 export function changeVerificationJob(cluster: Cluster, reads: Semaphore): Job {
   const isWatcher = cluster.vault === undefined;
-  const selectNew = ({ cache }: Destination, { last, snapshots }: DestinationState) =>
+  const selectNew = ({ last, snapshots, verifications }: DestinationState) =>
     snapshots.filter((snapshot) => {
       const isNew = isRewritten(snapshot) || (isWatcher && snapshot.name === last?.name);
-      return isNew && cache.get(snapshot.name)?.readAt !== snapshot.stored_at;
+      const { sum, tried_at } = verifications?.[snapshot.name] ?? {};
+      return isNew && (tried_at !== snapshot.stored_at || sum !== snapshot.sum);
     });
   return {
     name: isWatcher ? 'verification' : 'changes',
     trigger: {
       dueAt(state, job) {
-        const destination = cluster.destinations.find(({ storage }) => storage.name === state.name)!;
-        const isDue = selectNew(destination, state).length > 0 || needsRetry(state, job);
+        const isDue = selectNew(state).length > 0 || needsRetry(state, job);
         return isDue ? state.listed_at : undefined;
       },
     },
@@ -120,19 +120,15 @@ export function changeVerificationJob(cluster: Cluster, reads: Semaphore): Job {
       const { signal } = task;
       const verify = createVerifier(cluster, reads, signal);
       await forEachDestination(cluster, task, async (destination, state) => {
-        const { cache } = destination;
         const verifyHere = skippingArchived(cluster, task, destination, verify);
-        await readEach(selectNew(destination, state), signal, async ({ name, stored_at: readAt }) => {
-          const reading = ignoreCodes(verifyHere(name), 'not_found');
+        await readEach(selectNew(state), signal, async (snapshot) => {
+          const reading = ignoreCodes(verifyHere(snapshot.name), 'not_found');
           const result = await reading.catch((thrown: unknown) => toExpectedError(thrown, signal));
           const error = result instanceof SnapshotError ? result : undefined;
-          const cached = cache.get(name);
-          const damage = error && VERIFICATION_FAILED;
-          // An undefined result means that the snapshot is gone or in an archive tier, and was not read. Only
-          // record the attempt then, and keep the result of the earlier check.
-          if (cached && result === undefined) cache.set(name, { ...cached, readAt });
-          else if (cached && (!error || isDamage(error)))
-            cache.set(name, { ...cached, damage, readAt, checkedAt: readAt });
+          if (error && !isDamage(error)) throw error;
+          // Without a result, the snapshot is gone or in an archive tier.
+          const outcome = error ? 'damaged' : result ? 'intact' : 'not read';
+          task.record(state.name, (current) => withVerification(current, snapshot, outcome));
           if (error) throw error;
         });
       });

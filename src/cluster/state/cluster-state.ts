@@ -12,6 +12,8 @@
 import * as v from 'valibot';
 import { DateString, FaultSchema, type Parsed } from '../../base/schema.ts';
 import { CatalogMemorySchema } from '../../catalog/memory.ts';
+import { RetainSchema } from '../../catalog/recorded-retain.ts';
+import { VerificationSchema } from '../../catalog/snapshot-metadata.ts';
 import { type Fault, toFault } from '../../errors.ts';
 import { StoredSnapshotSchema } from '../../snapshot/stored-snapshot.ts';
 import { type LastDrill, LastDrillSchema } from '../../storage/snapshots/markers.ts';
@@ -102,6 +104,10 @@ const DestinationStateSchema = v.object({
   reachable_since: v.optional(DateString),
   /** The snapshots from the last listing and those that this node has stored since, latest first. */
   snapshots: v.array(StoredSnapshotSchema),
+  /** The snapshots that were verified since the last start or reload, because they were new or replaced. */
+  verifications: v.optional(v.record(v.string(), VerificationSchema)),
+  /** This node's own setting `retain`. */
+  retain: v.optional(RetainSchema),
   /** Whether the listing stopped early, so that there are older snapshots than those in `snapshots`. */
   has_more: v.optional(v.boolean()),
   /** The latest good snapshot, from which the schedule continues. */
@@ -317,7 +323,12 @@ export function withLocations(
       // The schedule might have changed, and must not make a snapshot due in the past. So it only applies
       // from now on. But a snapshot that was already due stays due.
       const scheduled_from = destination.due_at < now ? destination.due_at : now;
-      destinations.push({ ...destination, name: nameAtSameLocation, scheduled_from });
+      destinations.push({
+        ...destination,
+        name: nameAtSameLocation,
+        scheduled_from,
+        verifications: undefined,
+      });
     } else if (names.includes(destination.name)) {
       destinations.push(toMovedDestination(destination, now));
     }

@@ -46,6 +46,22 @@ export function withUpload(destination: DestinationState, snapshot: StoredSnapsh
   };
 }
 
+/** Records a verification, and forgets those of deleted snapshots. The next listing applies the result. */
+export function withVerification(
+  destination: DestinationState,
+  { name, sum, stored_at }: StoredSnapshot,
+  outcome: 'intact' | 'damaged' | 'not read',
+): DestinationState {
+  const listed = new Set(destination.snapshots.map((snapshot) => snapshot.name));
+  const earlier = Object.entries(destination.verifications ?? {}).filter(([other]) => listed.has(other));
+  const previous = destination.verifications?.[name];
+  const previousResult = previous?.sum === sum ? previous?.result : undefined;
+  const result =
+    outcome === 'not read' ? previousResult : { is_damaged: outcome === 'damaged', checked_at: stored_at };
+  const verifications = { ...Object.fromEntries(earlier), [name]: { sum, tried_at: stored_at, result } };
+  return { ...destination, verifications };
+}
+
 export type StepField = 'alias_failure' | 'protection_failure';
 
 export function withStepResult(

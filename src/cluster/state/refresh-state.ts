@@ -211,6 +211,7 @@ async function refreshDestination(
     }),
     name,
     kind: definition.kind,
+    retain: destination.retain,
     location: locateFolder(destination),
     is_per_node: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
   };

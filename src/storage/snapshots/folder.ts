@@ -37,7 +37,7 @@ export interface RejectedCatalog {
   readonly hasSignature?: boolean;
 }
 
-/** What listings have read about each snapshot, by its name, so that no manifest is read twice. */
+/** What listings have read about each snapshot, by its name, so that no manifest is read twice. No job writes to it. */
 export type SnapshotCache = Map<string, CachedSnapshot>;
 
 export interface CachedSnapshot extends SnapshotFindings {
@@ -51,8 +51,6 @@ export interface CachedSnapshot extends SnapshotFindings {
    * `never` if that is unknown. If a listing shows another time, the snapshot has to be verified again.
    */
   readonly checkedAt?: string | undefined;
-  /** The modification time that the snapshot's file had when this process last read it in full. */
-  readonly readAt?: string | undefined;
   /** The error if reading the manifest was denied. Later listings retry, because permissions can change. */
   readonly denied?: SnapshotError | undefined;
   /** The cluster ID in a manifest that has no trusted signature, so the ID might be forged. */

@@ -349,6 +349,25 @@ describe('a watcher', () => {
     expect(verifiedSnapshots(fixture)).toEqual(['aws 12:00', 'slow 12:00']);
   });
 
+  it('reads a snapshot only once after a reload, even if it can no longer list the destination', async () => {
+    const identity = await generateHybridIdentity();
+    const { clock, fixture, aws, loop, stop } = await startWatcher({ encrypt: identity, identity });
+    await clock.advance(MINUTE_MS);
+    aws.step = async (step) => {
+      if (step === 'list') throw DENIED;
+    };
+
+    const cluster = { ...fixture.cluster, destinations: [destinationOf(aws)] };
+    const store = { load: async () => fixture.state, save: async () => undefined };
+    const job = changeVerificationJob(cluster, new Semaphore(1));
+    await loop.reconfigure({ cluster, store, jobs: [job] });
+    await until('the second verification', async () => (loop.state.jobs.verification?.total ?? 0) > 1);
+    await loop.waitForRefresh();
+    const { total, pending } = loop.state.jobs.verification!;
+    await stop();
+    expect({ total, pending }).toEqual({ total: 2, pending: [] });
+  });
+
   it('reports a changed encryption key', async () => {
     const keys = { encrypt: await generateHybridIdentity(), identity: await generateHybridIdentity() };
     const { clock, fixture, stop } = await startWatcher(keys);

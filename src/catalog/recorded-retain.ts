@@ -1,7 +1,6 @@
 // The catalog records the setting `retain`, and retention applies that record instead of the node's own
 // setting. A rule that keeps more is recorded at once. A rule that keeps less has to be in use for two days,
-// without any other rule in between. That leaves time to correct a typo, and for the other nodes to
-// contradict a clone or a misconfigured leader.
+// without any other rule in between. That leaves time to correct a typo, about which the standbys send an alert.
 
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
@@ -26,12 +25,10 @@ export const LowerRetainSchema = v.object({
   /** The host that used the rule first. */
   node: HostName,
   /**
-   * When the rule replaces the recorded one, unless a node has used another rule by then. It is null from
-   * when a standby contradicts the rule until the rule is used again.
+   * When the rule replaces the recorded one, unless a node has used another rule by then. In a catalog from
+   * version 2.2, this is null if a standby has contradicted the rule. The wait then starts again.
    */
   applies_at: v.nullable(Timestamp),
-  /** The standby that has last contradicted the rule, because its own rule keeps more. */
-  contradicted_by: v.optional(HostName),
 });
 export type LowerRetain = Parsed<typeof LowerRetainSchema>;
 
@@ -71,9 +68,8 @@ export function recordRetain(
   const combined = combinePolicies(recorded.retain, own);
   const waiting = recorded.lower_retain;
   const applies_at = new Date(now.getTime() + WAITING_PERIOD_MS).toISOString();
-  if (!waiting || !isDeepStrictEqual(waiting.retain, own))
+  if (!waiting?.applies_at || !isDeepStrictEqual(waiting.retain, own))
     return { retain: combined, lower_retain: { retain: own, node, applies_at } };
-  if (waiting.applies_at === null) return { retain: combined, lower_retain: { ...waiting, applies_at } };
   if (now.getTime() < Date.parse(waiting.applies_at)) return { retain: combined, lower_retain: waiting };
   return { retain: own, lower_retain: null };
 }

@@ -172,12 +172,7 @@ function logExtraRetention(
   { inventory, notCompared = [] }: PlannedPrune,
 ): void {
   const { catalog: previous } = inventory.memory;
-  const hasWaitStarted = lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at;
-  if (hasWaitStarted && lower_retain.contradicted_by) {
-    const { retain, contradicted_by } = lower_retain;
-    const fields = { event: 'retain_differs', retain: describePolicy(retain), contradicted_by };
-    log.warn(fields, '"retain" does not apply while another node keeps more; set the same on all nodes');
-  } else if (hasWaitStarted) {
+  if (lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at) {
     const { retain, applies_at } = lower_retain;
     const advice = 'to apply it now, run "vault-snapshotd prune"';
     const fields = { event: 'retain_lowered', retain: describePolicy(retain), applies_at, advice };

@@ -4,7 +4,7 @@
 // to, and `check-space.ts` the free space.
 
 import { bestEffort, withTimeout } from '../../base/async/timeout.ts';
-import { listSnapshots } from '../../catalog/listing.ts';
+import { listSnapshots } from '../../catalog/read/listing.ts';
 import type { Cluster, Destination } from '../../cluster/cluster.ts';
 import type { ListedDestination } from '../../cluster/space/measure-space.ts';
 import { otherClusterError } from '../../cluster/wrong-cluster.ts';

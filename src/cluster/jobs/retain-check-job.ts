@@ -1,7 +1,7 @@
 import type { Catalog } from '../../catalog/catalog.ts';
-import { retryOnConflict, storeCatalog } from '../../catalog/catalog-file.ts';
-import { takeInventory } from '../../catalog/inventory.ts';
-import { type LowerRetain, recordRetain } from '../../catalog/recorded-retain.ts';
+import { retryOnConflict, storeCatalog } from '../../catalog/read/read-catalog.ts';
+import { takeInventory } from '../../catalog/read/read-view.ts';
+import { type LowerRetain, recordRetain } from '../../catalog/retention/recorded-retain.ts';
 import { describePolicy, keepsLess } from '../../configuration/keys/retention.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import type { DestinationState } from '../state/cluster-state.ts';

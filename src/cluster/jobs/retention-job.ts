@@ -10,10 +10,10 @@ import type { Log } from '../../base/log.ts';
 import { intervalMs } from '../../base/time/schedule.ts';
 import { describeBreak } from '../../catalog/breaks.ts';
 import type { Catalog } from '../../catalog/catalog.ts';
-import { retryOnConflict, storeCatalog } from '../../catalog/catalog-file.ts';
-import { takeInventory } from '../../catalog/inventory.ts';
+import { retryOnConflict, storeCatalog } from '../../catalog/read/read-catalog.ts';
+import { takeInventory } from '../../catalog/read/read-view.ts';
 import { toUnstored } from '../../catalog/memory.ts';
-import { planCatalogUpdate } from '../../catalog/update.ts';
+import { planCatalogUpdate } from '../../catalog/retention/plan.ts';
 import { describePolicy, KEEP_ALL } from '../../configuration/keys/retention.ts';
 import { hasCode, ignoreFailure, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
 import { findRestores } from '../../snapshot/stored-snapshot.ts';
@@ -21,7 +21,7 @@ import type { Storage } from '../../storage/storage.ts';
 import type { Cluster, Destination } from '../cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { withCatalog, withoutFiles } from '../state/record.ts';
-import { deleteSnapshots, type PlannedPrune, type RetentionResult } from './delete-snapshots.ts';
+import { deleteSnapshots, type PlannedPrune, type RetentionResult } from '../../catalog/commit.ts';
 import { forEachDestination, type Job, type Task } from './job.ts';
 
 /** Applies retention at each destination that has received a new snapshot. */

@@ -3,8 +3,8 @@
 
 import { averageIntervalMs } from '../../base/time/schedule.ts';
 import { DAY_MS, formatBytes, formatCount, HOUR_MS } from '../../base/units.ts';
-import { findPolicy } from '../../catalog/recorded-retain.ts';
-import { actualIntervalMs } from '../../catalog/retention.ts';
+import { findPolicy } from '../../catalog/retention/recorded-retain.ts';
+import { actualIntervalMs } from '../../catalog/retention/rules.ts';
 import { keepsEverything, type RetentionPolicy } from '../../configuration/keys/retention.ts';
 import type { SnapshotError } from '../../errors.ts';
 import { findLackOfSpace, neededBytes, type Space, spaceError } from '../../storage/disk-space.ts';

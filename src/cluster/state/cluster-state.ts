@@ -12,8 +12,8 @@
 import * as v from 'valibot';
 import { DateString, FaultSchema, type Parsed } from '../../base/schema.ts';
 import { CatalogMemorySchema } from '../../catalog/memory.ts';
-import { RetainSchema } from '../../catalog/recorded-retain.ts';
-import { VerificationSchema } from '../../catalog/snapshot-metadata.ts';
+import { RetainSchema } from '../../catalog/retention/recorded-retain.ts';
+import { VerificationSchema } from '../../catalog/read/snapshot-metadata.ts';
 import { type Fault, toFault } from '../../errors.ts';
 import { StoredSnapshotSchema } from '../../snapshot/stored-snapshot.ts';
 import { type LastDrill, LastDrillSchema } from '../../storage/snapshots/markers.ts';

@@ -3,7 +3,7 @@
 
 import { isRecord } from '../../base/fields.ts';
 import type { Catalog } from '../../catalog/catalog.ts';
-import { MAX_SNAPSHOTS } from '../../catalog/listing.ts';
+import { MAX_SNAPSHOTS } from '../../catalog/read/listing.ts';
 import {
   type CatalogMemory,
   expectedFiles,

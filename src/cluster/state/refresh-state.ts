@@ -1,7 +1,7 @@
 import { bestEffort, unlessAborted, withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
 import { MINUTE_MS } from '../../base/units.ts';
-import { takeInventory } from '../../catalog/inventory.ts';
+import { takeInventory } from '../../catalog/read/read-view.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import { suggestWriteOnly } from '../../storage/errors.ts';
 import { locateFolder } from '../../storage/snapshots/folder.ts';

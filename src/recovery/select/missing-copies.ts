@@ -6,7 +6,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { intervalMs } from '../../base/time/schedule.ts';
 import { type Catalog, findPins } from '../../catalog/catalog.ts';
-import { planRetention } from '../../catalog/retention.ts';
+import { planRetention } from '../../catalog/retention/rules.ts';
 import type { Destination } from '../../cluster/cluster.ts';
 import { tickAfter } from '../../cluster/due.ts';
 import { combinePolicies } from '../../configuration/keys/retention.ts';

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import { planRetention } from '../../../src/catalog/retention.ts';
+import { planRetention } from '../../../src/catalog/retention/rules.ts';
 import { findGaps } from '../../../src/cluster/gaps.ts';
 import { snapshotJob } from '../../../src/cluster/jobs/snapshot-job.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';

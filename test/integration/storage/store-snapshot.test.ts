@@ -8,7 +8,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { ONE_ATTEMPT } from '../../../src/base/async/retry.ts';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { keyPrefix } from '../../../src/base/object-key.ts';
-import { listSnapshots } from '../../../src/catalog/listing.ts';
+import { listSnapshots } from '../../../src/catalog/read/listing.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { type Manifest, renderManifest } from '../../../src/snapshot/manifest.ts';
 import type { NewSnapshot } from '../../../src/snapshot/receive.ts';

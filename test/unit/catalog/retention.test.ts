@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
 import { findPins, newCatalog } from '../../../src/catalog/catalog.ts';
-import { planRetention } from '../../../src/catalog/retention.ts';
+import { planRetention } from '../../../src/catalog/retention/rules.ts';
 import { KEEP_ALL, type RetentionPolicy } from '../../../src/configuration/keys/retention.ts';
 import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
 import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';

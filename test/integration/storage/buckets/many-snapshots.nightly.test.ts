@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest';
 import { inParallel } from '../../../../src/base/async/parallel.ts';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { HOUR_MS } from '../../../../src/base/units.ts';
-import { listSnapshots } from '../../../../src/catalog/listing.ts';
+import { listSnapshots } from '../../../../src/catalog/read/listing.ts';
 import { runRetention } from '../../../../src/cluster/jobs/retention-job.ts';
 import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
 import { renderManifest } from '../../../../src/snapshot/manifest.ts';

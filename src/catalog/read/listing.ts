@@ -5,9 +5,9 @@
 // leftover, which is deleted unless the catalog still expects the snapshot. A snapshot without a manifest is
 // not a partial upload, because an upload only becomes visible once it is complete.
 
-import { inParallel } from '../base/async/parallel.ts';
-import { baseName, type ObjectKey } from '../base/object-key.ts';
-import { hasCode, SnapshotError } from '../errors.ts';
+import { inParallel } from '../../base/async/parallel.ts';
+import { baseName, type ObjectKey } from '../../base/object-key.ts';
+import { hasCode, SnapshotError } from '../../errors.ts';
 import {
   damageKey,
   isDrillRecord,
@@ -15,15 +15,15 @@ import {
   revisionOf,
   snapshotNameOf,
   takenAt,
-} from '../snapshot/name.ts';
-import { classifySnapshot, type StoredSnapshot } from '../snapshot/stored-snapshot.ts';
-import type { ListedObject, ObjectHistory } from '../storage/contract.ts';
+} from '../../snapshot/name.ts';
+import { classifySnapshot, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import type { ListedObject, ObjectHistory } from '../../storage/contract.ts';
 import {
   type CachedSnapshot,
   isStatic,
   type SnapshotCache,
   type SnapshotFolder,
-} from '../storage/snapshots/folder.ts';
+} from '../../storage/snapshots/folder.ts';
 import {
   applyVerification,
   fingerprintFiles,

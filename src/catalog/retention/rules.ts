@@ -11,10 +11,10 @@
 //
 // If deleting might be unsafe, for example with a wrong clock, retention is *paused*, and deletes nothing.
 
-import { DAY_MS, formatDuration, HOUR_MS, MINUTE_MS } from '../base/units.ts';
-import { keepsEverything, type RetentionPolicy } from '../configuration/keys/retention.ts';
-import { type Advice, advise, cli, type ErrorCode, SnapshotError } from '../errors.ts';
-import { timeOfFile } from '../snapshot/name.ts';
+import { DAY_MS, formatDuration, HOUR_MS, MINUTE_MS } from '../../base/units.ts';
+import { keepsEverything, type RetentionPolicy } from '../../configuration/keys/retention.ts';
+import { type Advice, advise, cli, type ErrorCode, SnapshotError } from '../../errors.ts';
+import { timeOfFile } from '../../snapshot/name.ts';
 import {
   hasUnknownContents,
   isFromOtherCluster,
@@ -25,8 +25,8 @@ import {
   lacksManifest,
   type StoredSnapshot,
   wasStoredPromptly,
-} from '../snapshot/stored-snapshot.ts';
-import { type HistoryBreak, hasTooManyBreaks, recentBreaks } from './breaks.ts';
+} from '../../snapshot/stored-snapshot.ts';
+import { type HistoryBreak, hasTooManyBreaks, recentBreaks } from '../breaks.ts';
 
 export interface RetentionPlan {
   /** The snapshots to keep, latest first. */

@@ -4,26 +4,26 @@
 // (`monitoring/problems/destination-problems.ts`). If it was the latest one, the leader also replaces it
 // (`cluster/schedule-start.ts`).
 
-import { formatMessage, hasCode, type SnapshotError } from '../errors.ts';
-import { timeOfFile } from '../snapshot/name.ts';
+import { formatMessage, hasCode, type SnapshotError } from '../../errors.ts';
+import { timeOfFile } from '../../snapshot/name.ts';
 import {
   INACCESSIBLE_FILE_CODES,
   isInFuture,
   lacksManifest,
   type StoredSnapshot,
-} from '../snapshot/stored-snapshot.ts';
-import type { SnapshotFolder } from '../storage/snapshots/folder.ts';
-import type { LastDrill } from '../storage/snapshots/markers.ts';
-import { readLatestDrill, splitDrillRecords } from '../storage/snapshots/results.ts';
-import { findExemptFromExpiry } from './catalog.ts';
+} from '../../snapshot/stored-snapshot.ts';
+import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
+import type { LastDrill } from '../../storage/snapshots/markers.ts';
+import { readLatestDrill, splitDrillRecords } from '../../storage/snapshots/results.ts';
+import { findExemptFromExpiry } from '../catalog.ts';
 import {
   type CatalogReading,
   findLatestRevision,
   readCatalog,
   type StoredRevisions,
-} from './catalog-file.ts';
+} from './read-catalog.ts';
 import { type Listing, type ListOptions, listSnapshots } from './listing.ts';
-import { type CatalogMemory, expectedFiles, rememberCatalog, rememberFiles, rememberPins } from './memory.ts';
+import { type CatalogMemory, expectedFiles, rememberCatalog, rememberFiles, rememberPins } from '../memory.ts';
 
 export interface CataloguedFolder extends SnapshotFolder {
   /** The setting `expires_after`: the age at which a lifecycle rule or a script deletes the files. */

@@ -3,10 +3,10 @@
 // only then deletes the snapshots in the plan. So if any step fails, nothing is deleted.
 
 import { isDeepStrictEqual } from 'node:util';
-import { DAY_MS, WEEK_MS } from '../base/units.ts';
-import type { RetentionPolicy } from '../configuration/keys/retention.ts';
-import { ignoreCodes } from '../errors.ts';
-import { takenAt } from '../snapshot/name.ts';
+import { DAY_MS, WEEK_MS } from '../../base/units.ts';
+import type { RetentionPolicy } from '../../configuration/keys/retention.ts';
+import { ignoreCodes } from '../../errors.ts';
+import { takenAt } from '../../snapshot/name.ts';
 import {
   INACCESSIBLE_FILE_CODES,
   isFromOtherCluster,
@@ -14,10 +14,10 @@ import {
   isRewritten,
   type StoredSnapshot,
   wasStoredPromptly,
-} from '../snapshot/stored-snapshot.ts';
-import type { SnapshotFolder } from '../storage/snapshots/folder.ts';
-import { readDrill } from '../storage/snapshots/results.ts';
-import { findBreaks } from './breaks.ts';
+} from '../../snapshot/stored-snapshot.ts';
+import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
+import { readDrill } from '../../storage/snapshots/results.ts';
+import { findBreaks } from '../breaks.ts';
 import {
   type Catalog,
   findPins,
@@ -26,12 +26,12 @@ import {
   newCatalog,
   type TimedPin,
   toFileList,
-} from './catalog.ts';
-import { type Inventory, verifiedNames } from './inventory.ts';
-import { checkForMassDeletion, selectSinceRestore } from './mass-deletion/mass-deletion.ts';
-import { type CatalogMemory, expectedFiles, findingsOf, toUnstored } from './memory.ts';
+} from '../catalog.ts';
+import { type Inventory, verifiedNames } from '../read/read-view.ts';
+import { checkForMassDeletion, selectSinceRestore } from '../mass-deletion/mass-deletion.ts';
+import { type CatalogMemory, expectedFiles, findingsOf, toUnstored } from '../memory.ts';
 import { type RetainContext, recordRetain } from './recorded-retain.ts';
-import { planRetention, type RetentionContext, type RetentionPlan } from './retention.ts';
+import { planRetention, type RetentionContext, type RetentionPlan } from './rules.ts';
 
 export interface CatalogUpdate {
   /**

@@ -2,28 +2,28 @@
 // result, and derives the snapshot's state from it.
 
 import * as v from 'valibot';
-import type { Fields } from '../base/fields.ts';
-import { joinKey } from '../base/object-key.ts';
-import { DateString, type Parsed, tryParse } from '../base/schema.ts';
-import { HOUR_MS } from '../base/units.ts';
-import { hasCode, SnapshotError } from '../errors.ts';
-import { damageKey } from '../snapshot/name.ts';
-import { Id, parseRecordAbout } from '../snapshot/record-fields.ts';
+import type { Fields } from '../../base/fields.ts';
+import { joinKey } from '../../base/object-key.ts';
+import { DateString, type Parsed, tryParse } from '../../base/schema.ts';
+import { HOUR_MS } from '../../base/units.ts';
+import { hasCode, SnapshotError } from '../../errors.ts';
+import { damageKey } from '../../snapshot/name.ts';
+import { Id, parseRecordAbout } from '../../snapshot/record-fields.ts';
 import {
   INACCESSIBLE_FILE_CODES,
   MAX_CLOCK_SKEW_MS,
   type StoredSnapshot,
   summarizeManifest,
-} from '../snapshot/stored-snapshot.ts';
-import type { ListedObject } from '../storage/contract.ts';
+} from '../../snapshot/stored-snapshot.ts';
+import type { ListedObject } from '../../storage/contract.ts';
 import {
   type CachedSnapshot,
   manifestKeyOf,
   readManifest,
   type SnapshotFolder,
-} from '../storage/snapshots/folder.ts';
-import { TestResultSchema } from '../storage/snapshots/markers.ts';
-import { readSigned, readUntrustedField } from '../storage/snapshots/signed-files.ts';
+} from '../../storage/snapshots/folder.ts';
+import { TestResultSchema } from '../../storage/snapshots/markers.ts';
+import { readSigned, readUntrustedField } from '../../storage/snapshots/signed-files.ts';
 
 /**
  * The reason that is shown for a damaged snapshot. The message in its damage marker file is not shown,

@@ -1,12 +1,12 @@
-import { inParallel } from '../../base/async/parallel.ts';
-import { baseName, joinKey, type ObjectKey } from '../../base/object-key.ts';
-import type { Inventory } from '../../catalog/inventory.ts';
-import type { CatalogUpdate } from '../../catalog/update.ts';
-import { keepsEverything } from '../../configuration/keys/retention.ts';
-import { SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
-import { snapshotNameOf } from '../../snapshot/name.ts';
-import { manifestKeyOf, snapshotFileKeys } from '../../storage/snapshots/folder.ts';
-import type { Cluster, Destination } from '../cluster.ts';
+import { inParallel } from '../base/async/parallel.ts';
+import { baseName, joinKey, type ObjectKey } from '../base/object-key.ts';
+import type { Inventory } from './read/read-view.ts';
+import type { CatalogUpdate } from './retention/plan.ts';
+import { keepsEverything } from '../configuration/keys/retention.ts';
+import { SnapshotError, throwIfAborted, toSnapshotError } from '../errors.ts';
+import { snapshotNameOf } from '../snapshot/name.ts';
+import { manifestKeyOf, snapshotFileKeys } from '../storage/snapshots/folder.ts';
+import type { Cluster, Destination } from '../cluster/cluster.ts';
 
 /** What retention is going to do at a destination, and the listing on which that is based. */
 export interface PlannedPrune extends CatalogUpdate {

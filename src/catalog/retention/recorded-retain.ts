@@ -4,10 +4,10 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
-import { Count, type Parsed, Timestamp } from '../base/schema.ts';
-import { DAY_MS } from '../base/units.ts';
-import { combinePolicies, keepsLess, type RetentionPolicy } from '../configuration/keys/retention.ts';
-import { HostName } from '../snapshot/record-fields.ts';
+import { Count, type Parsed, Timestamp } from '../../base/schema.ts';
+import { DAY_MS } from '../../base/units.ts';
+import { combinePolicies, keepsLess, type RetentionPolicy } from '../../configuration/keys/retention.ts';
+import { HostName } from '../../snapshot/record-fields.ts';
 
 export const RetainSchema = v.object({
   last: Count,

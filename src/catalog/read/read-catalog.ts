@@ -4,16 +4,16 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
-import type { Fields } from '../base/fields.ts';
-import { hasCode, ignoreFailure, SnapshotError } from '../errors.ts';
-import { catalogName, MAX_REVISION } from '../snapshot/name.ts';
-import { parseRecord } from '../snapshot/record-fields.ts';
-import { INACCESSIBLE_FILE_CODES } from '../snapshot/stored-snapshot.ts';
-import type { RejectedCatalog, SnapshotFolder } from '../storage/snapshots/folder.ts';
-import { readSigned, readUntrustedField, recordKey, storeSigned } from '../storage/snapshots/signed-files.ts';
-import { type Catalog, CatalogSchema } from './catalog.ts';
+import type { Fields } from '../../base/fields.ts';
+import { hasCode, ignoreFailure, SnapshotError } from '../../errors.ts';
+import { catalogName, MAX_REVISION } from '../../snapshot/name.ts';
+import { parseRecord } from '../../snapshot/record-fields.ts';
+import { INACCESSIBLE_FILE_CODES } from '../../snapshot/stored-snapshot.ts';
+import type { RejectedCatalog, SnapshotFolder } from '../../storage/snapshots/folder.ts';
+import { readSigned, readUntrustedField, recordKey, storeSigned } from '../../storage/snapshots/signed-files.ts';
+import { type Catalog, CatalogSchema } from '../catalog.ts';
 import { type CatalogFile, type Listing, MAX_SNAPSHOTS } from './listing.ts';
-import type { CatalogMemory } from './memory.ts';
+import type { CatalogMemory } from '../memory.ts';
 
 /**
  * The value of the field `record`, which says what kind of file this is. Other files, such as manifests, only

@@ -1,20 +1,40 @@
-import { inParallel } from '../base/async/parallel.ts';
-import { baseName, joinKey, type ObjectKey } from '../base/object-key.ts';
-import type { Inventory } from './read/read-view.ts';
-import type { CatalogUpdate } from './retention/plan.ts';
-import { keepsEverything } from '../configuration/keys/retention.ts';
-import { SnapshotError, throwIfAborted, toSnapshotError } from '../errors.ts';
-import { snapshotNameOf } from '../snapshot/name.ts';
-import { manifestKeyOf, snapshotFileKeys } from '../storage/snapshots/folder.ts';
-import type { Cluster, Destination } from '../cluster/cluster.ts';
+// This is the only code that stores a catalog or deletes a snapshot. It stores the catalog first, so that no node
+// mistakes the deleted snapshots for missing ones, and it deletes nothing if that fails.
+//
+// There are two exceptions. At a full destination, the snapshots are deleted first. And a node that cannot read the
+// catalog stores none, but still deletes old snapshots that it has uploaded itself.
 
-/** What retention is going to do at a destination, and the listing on which that is based. */
-export interface PlannedPrune extends CatalogUpdate {
-  readonly inventory: Inventory;
-  readonly isRetainConfirmed: boolean;
+import { inParallel } from '../base/async/parallel.ts';
+import type { Log } from '../base/log.ts';
+import { baseName, joinKey, type ObjectKey } from '../base/object-key.ts';
+import { hasCode, ignoreFailure, SnapshotError, throwIfAborted, toSnapshotError } from '../errors.ts';
+import { snapshotNameOf } from '../snapshot/name.ts';
+import { snapshotFileKeys } from '../storage/snapshots/folder.ts';
+import type { Storage } from '../storage/storage.ts';
+import type { Catalog } from './catalog.ts';
+import { forgetFiles, type MemoryChange, rememberCatalog } from './memory.ts';
+import { type CataloguedFolder, readView } from './read/read-view.ts';
+import { storeCatalog } from './store-catalog.ts';
+import type { ListedView, View } from './view.ts';
+
+/** What retention or `accept` has planned for a destination. */
+export interface Change {
+  readonly catalog?: Catalog;
+  /** What this node has to remember itself if there is no catalog to store, or if storing it fails. */
+  readonly unlessStored?: MemoryChange;
+  readonly deletions?: Deletions;
 }
 
-export interface RetentionResult {
+interface Deletions {
+  /** The names of the snapshots to delete, oldest first. */
+  readonly snapshots: readonly string[];
+  /** How many of them this run can delete. */
+  readonly max: number;
+  /** Manifests and markers whose snapshot was not in the listing. */
+  readonly leftovers: readonly ObjectKey[];
+}
+
+export interface DeletionResult {
   readonly removed: readonly string[];
   /** How many snapshots are still protected by an object lock, which is not an error. */
   readonly locked: number;
@@ -22,7 +42,90 @@ export interface RetentionResult {
   readonly postponed: number;
   /** The first failure to delete a file. */
   readonly error?: SnapshotError | undefined;
-  readonly pauseReason?: SnapshotError | undefined;
+}
+
+export interface CommitContext {
+  readonly previous: View;
+  readonly clusterId: string | undefined;
+  readonly clock: { now(): Date };
+  readonly log: Log;
+  /** Applies a change to the view in this node's state. */
+  remember(change: MemoryChange): void;
+}
+
+const MAX_ATTEMPTS = 3;
+
+/**
+ * Reads the destination, plans a change, and carries it out. Starts again if another node has stored a catalog in
+ * between. Rejects if the catalog cannot be stored.
+ */
+export async function commit<Planned extends Change>(
+  folder: CataloguedFolder,
+  plan: (view: ListedView, now: Date) => Planned | Promise<Planned>,
+  context: CommitContext,
+  signal: AbortSignal,
+): Promise<DeletionResult & { readonly view: ListedView; readonly change: Planned }> {
+  const { previous, clusterId, clock } = context;
+  for (let attempt = 1; ; attempt++) {
+    const isLastAttempt = attempt === MAX_ATTEMPTS;
+    const now = clock.now();
+    try {
+      const view = await readView(folder, { previous, clusterId, now }, signal);
+      const change = await plan(view, now);
+      return {
+        view,
+        change,
+        ...(await carryOut(folder, view, change, { ...context, isLastAttempt }, signal)),
+      };
+    } catch (error) {
+      if (!hasCode(error, 'storage_exists') || isLastAttempt) throw error;
+    }
+  }
+}
+
+async function carryOut(
+  folder: CataloguedFolder,
+  view: ListedView,
+  { catalog, unlessStored, deletions }: Change,
+  { clock, log, remember, isLastAttempt }: CommitContext & { readonly isLastAttempt: boolean },
+  signal: AbortSignal,
+): Promise<DeletionResult> {
+  const store = async () => {
+    let stored: Catalog | undefined;
+    try {
+      if (catalog)
+        stored = await storeCatalog(folder, catalog, view, { now: clock.now(), isLastAttempt }, signal);
+    } finally {
+      if (stored) remember((memory) => rememberCatalog(memory, stored, folder));
+      else if (unlessStored) remember(unlessStored);
+    }
+  };
+  try {
+    await store();
+  } catch (error) {
+    if (!deletions?.snapshots.length || !(await isFull(folder.storage, error, signal))) throw error;
+    const result = await deleteSnapshots(folder, deletions, log, signal);
+    // The catalog might still not fit. At least this node then knows that these snapshots are not missing.
+    remember((memory) => forgetFiles(memory, result.removed));
+    await store();
+    return result;
+  }
+  return deletions
+    ? await deleteSnapshots(folder, deletions, log, signal)
+    : { removed: [], locked: 0, postponed: 0 };
+}
+
+/** A destination with less free space than this counts as full, because a catalog might not fit. */
+const MIN_FREE_BYTES = 1_000_000;
+
+/**
+ * Whether a write failed because the destination is full. An SFTP server gives no reason for a failure, but
+ * it can report its free space.
+ */
+async function isFull(storage: Storage, error: unknown, signal: AbortSignal): Promise<boolean> {
+  if (!hasCode(error, 'storage_failed')) return hasCode(error, 'storage_no_space');
+  const freeBytes = await ignoreFailure(storage.freeSpace(signal), signal);
+  return freeBytes !== undefined && freeBytes < MIN_FREE_BYTES;
 }
 
 const BATCH_SIZE = 10;
@@ -33,25 +136,16 @@ const MAX_FAILURES = 10;
  * Deletes the oldest snapshots first, and each snapshot before its manifest. Rejects only if the signal
  * aborts.
  */
-export async function deleteSnapshots(
-  cluster: Cluster,
-  destination: Destination,
-  { plan, dropped, inventory: { snapshots, leftovers, missing, readError }, isRetainConfirmed }: PlannedPrune,
+async function deleteSnapshots(
+  folder: CataloguedFolder,
+  { snapshots, max, leftovers }: Deletions,
+  log: Log,
   signal: AbortSignal,
-): Promise<RetentionResult> {
-  const { pauseReason } = plan;
-  // If the setting `retain` keeps all snapshots, the credentials need no permission to delete. So nothing is
-  // deleted, not even manifests whose snapshot is gone.
-  if (pauseReason || keepsEverything(destination.retain))
-    return { removed: [], locked: 0, postponed: 0, pauseReason };
-  const { storage, prefix } = destination;
-  const log = cluster.log.child({ destination: storage.name });
+): Promise<DeletionResult> {
+  const { storage, prefix } = folder;
   const removed: string[] = [];
   const errors: SnapshotError[] = [];
   let locked = 0;
-  // Unless an operator has confirmed the rule, a run deletes at most ten snapshots or a tenth of all. That
-  // limits the harm of a wrong `retain` at a destination that has no recorded rule yet.
-  const maxDeletions = isRetainConfirmed ? snapshots.length : Math.max(10, Math.ceil(snapshots.length / 10));
 
   /** Resolves with the number of deleted files. Stops at the first failure. */
   const deleteFiles = async (keys: readonly ObjectKey[]): Promise<number> => {
@@ -70,17 +164,14 @@ export async function deleteSnapshots(
     return keys.length;
   };
   let attempted = 0;
-  // Snapshots with an object lock do not count toward `maxDeletions`. The oldest snapshots can be locked for
+  // Snapshots with an object lock do not count toward `max`. The oldest snapshots can be locked for
   // years, and must not prevent the deletion of newer snapshots.
-  while (attempted < plan.remove.length && removed.length < maxDeletions && errors.length < MAX_FAILURES) {
-    const batch = plan.remove.slice(
-      attempted,
-      attempted + Math.min(BATCH_SIZE, maxDeletions - removed.length),
-    );
+  while (attempted < snapshots.length && removed.length < max && errors.length < MAX_FAILURES) {
+    const batch = snapshots.slice(attempted, attempted + Math.min(BATCH_SIZE, max - removed.length));
     attempted += batch.length;
     const deletedCounts = await inParallel(
       batch,
-      (name) => deleteFiles(snapshotFileKeys(destination, name)),
+      (name) => deleteFiles(snapshotFileKeys(folder, name)),
       signal,
     );
     // A snapshot counts as deleted once the snapshot file itself is gone. If its manifest or a marker
@@ -90,25 +181,20 @@ export async function deleteSnapshots(
     removed.push(...deletedNames);
   }
 
-  // Leftovers are files, such as manifests, whose snapshot was not in the listing.
   const deleteIfOrphaned = async ([name, files]: [string, readonly ObjectKey[]]) => {
     // The listing might be outdated, so check that the snapshot really does not exist.
     const snapshotFile = await storage.stat(joinKey(prefix, name), signal).catch(toSnapshotError);
     if (snapshotFile instanceof SnapshotError) errors.push(snapshotFile);
     else if (!snapshotFile) await deleteFiles(files);
   };
-  // A missing snapshot needs its manifest to count as verified when an operator puts it back.
-  const droppedNames = new Set(dropped);
-  const awaited = new Set(
-    missing.filter((name) => !droppedNames.has(name)).map((name) => manifestKeyOf(destination, name)),
+  await inParallel(
+    [...Map.groupBy(leftovers, (file) => snapshotNameOf(baseName(file))!)],
+    deleteIfOrphaned,
+    signal,
   );
-  const unneeded = leftovers.filter((key) => !awaited.has(key));
-  // Without read permission, it is impossible to confirm that a snapshot is gone, so its leftover files stay.
-  const orphans = readError ? [] : [...Map.groupBy(unneeded, (file) => snapshotNameOf(baseName(file))!)];
-  await inParallel(orphans, deleteIfOrphaned, signal);
 
   // Snapshots remain if the limit was reached, or if too many deletions have failed.
-  const postponed = plan.remove.length - attempted;
+  const postponed = snapshots.length - attempted;
   if (locked > 0) {
     const fields = { event: 'snapshot_locked', count: locked };
     log.info(fields, 'a lock at the destination protects old snapshots');

@@ -33,6 +33,8 @@ export const CatalogMemorySchema = v.object({
 });
 export type CatalogMemory = Parsed<typeof CatalogMemorySchema>;
 
+export type MemoryChange = (memory: CatalogMemory) => CatalogMemory;
+
 export function expectedFiles({ catalog, seen }: CatalogMemory): readonly string[] {
   return [...seen, ...(catalog?.files ?? [])];
 }

@@ -4,7 +4,7 @@
 // If that snapshot is deleted or damaged, the next listing no longer counts it, so the schedule falls back to
 // the good snapshot before it. Usually, the tick after that one has passed, so the leader takes a replacement
 // right away. It does that at most once per interval. The replacement does not end the alert:
-// `catalog/inventory.ts` finds the deleted snapshot missing until it is copied back, an operator accepts
+// `catalog/view.ts` finds the deleted snapshot missing until it is copied back, an operator accepts
 // that, or retention would have deleted it anyway.
 
 import { takenAt, timeOfFile } from '../snapshot/name.ts';

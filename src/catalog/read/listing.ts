@@ -46,6 +46,8 @@ export interface Listing {
   readonly count: number;
   /** This is set if the listing is incomplete: it leaves out the snapshots from before this time. */
   readonly truncatedBefore: Date | undefined;
+  /** This is set if the listing leaves out the snapshots from this time on. */
+  readonly before: Date | undefined;
   /** The manifests and damage markers whose snapshot does not exist. */
   readonly leftovers: readonly ObjectKey[];
   /** The names of the records of restore drills, oldest first. */
@@ -80,26 +82,57 @@ export interface ListOptions {
    * because its name has no time.
    */
   readonly before?: Date | undefined;
-  /**
-   * The snapshots that this node already knows from its state. Unlike the folder's cache of manifests, they
-   * include the node's own uploads, and are kept when the configuration is reloaded.
-   */
-  readonly earlier?: readonly StoredSnapshot[] | undefined;
+  /** Stops reading manifests as soon as this is true for the latest snapshots. */
+  readonly isEnough?: (latestFirst: readonly StoredSnapshot[]) => boolean;
+  /** What this node already knows. Unlike the folder's cache of manifests, it is kept after a reload. */
+  readonly previous?: PreviousListing;
+}
+
+export type ListingRange = Pick<ListOptions, 'limit' | 'before' | 'isEnough'>;
+
+interface PreviousListing {
+  readonly snapshots: readonly StoredSnapshot[];
   readonly verifications?: Readonly<Record<string, Verification>> | undefined;
 }
 
 export async function listSnapshots(
   folder: SnapshotFolder,
-  { clusterId, limit = MAX_SNAPSHOTS, before, earlier = [], verifications = {} }: ListOptions,
+  options: ListOptions,
   signal: AbortSignal,
 ): Promise<Listing> {
+  const { limit = MAX_SNAPSHOTS, before, isEnough } = options;
   const files = await listFiles(folder, before, signal);
   // Remove deleted snapshots from the cache. That is skipped with `before`, which leaves newer snapshots out
   // of the listing although they still exist.
   if (!before) evictDeleted(folder.cache, files);
 
   const latestFirst = toSnapshotObjects(files);
-  const selected = latestFirst.slice(0, limit);
+  const maxCount = Math.min(limit, latestFirst.length);
+  for (let count = isEnough ? 1 : maxCount; ; count *= 2) {
+    const selected = latestFirst.slice(0, Math.min(count, maxCount));
+    const { snapshots, denied } = await classifyObjects(folder, selected, options, signal);
+    if (count < maxCount && !isEnough?.(snapshots)) continue;
+    const cutoffName = selected.length < latestFirst.length ? selected.at(-1)?.name : files.cutoffName;
+    return {
+      snapshots,
+      count: latestFirst.length,
+      before,
+      truncatedBefore: cutoffName === undefined ? undefined : takenAt(cutoffName),
+      leftovers: findLeftovers(files),
+      drills: files.drills,
+      catalogs: files.catalogs,
+      denied,
+    };
+  }
+}
+
+async function classifyObjects(
+  folder: SnapshotFolder,
+  selected: readonly SnapshotObject[],
+  { clusterId, previous }: ListOptions,
+  signal: AbortSignal,
+): Promise<Pick<Listing, 'snapshots' | 'denied'>> {
+  const { snapshots: earlier = [], verifications = {} } = previous ?? {};
   const previousByName = new Map(earlier.map((snapshot) => [snapshot.name, snapshot]));
   const findingsByName = await readChangedMetadata(folder, selected, previousByName, verifications, signal);
 
@@ -112,18 +145,7 @@ export async function listSnapshots(
     snapshots.push(previousByName.get(name)?.is_own_upload ? { ...snapshot, is_own_upload: true } : snapshot);
     if (findings?.denied) denied.set(name, findings.denied);
   }
-
-  const lastWithinLimit = latestFirst.length > limit ? selected.at(-1) : undefined;
-  const cutoffName = lastWithinLimit?.name ?? files.cutoffName;
-  return {
-    snapshots: snapshots.sort((a, b) => (a.taken_at < b.taken_at ? 1 : -1)),
-    count: latestFirst.length,
-    truncatedBefore: cutoffName === undefined ? undefined : takenAt(cutoffName),
-    leftovers: findLeftovers(files),
-    drills: files.drills,
-    catalogs: files.catalogs,
-    denied,
-  };
+  return { snapshots: snapshots.sort((a, b) => (a.taken_at < b.taken_at ? 1 : -1)), denied };
 }
 
 /** The files at a destination by their kind, before any of them is read. */

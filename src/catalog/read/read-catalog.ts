@@ -1,32 +1,28 @@
-// Reads and stores catalogs. Each revision of a catalog is a new file, and no file is ever replaced. That
-// works in buckets that forbid overwriting. It also reveals a race: if two nodes store the same revision at
-// the same time, one node fails and starts again.
+// Finds the latest trusted revision of a destination's catalog.
 
-import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import type { Fields } from '../../base/fields.ts';
-import { hasCode, ignoreFailure, SnapshotError } from '../../errors.ts';
-import { catalogName, MAX_REVISION } from '../../snapshot/name.ts';
+import { hasCode, SnapshotError } from '../../errors.ts';
+import { catalogName } from '../../snapshot/name.ts';
 import { parseRecord } from '../../snapshot/record-fields.ts';
 import { INACCESSIBLE_FILE_CODES } from '../../snapshot/stored-snapshot.ts';
 import type { RejectedCatalog, SnapshotFolder } from '../../storage/snapshots/folder.ts';
-import { readSigned, readUntrustedField, recordKey, storeSigned } from '../../storage/snapshots/signed-files.ts';
+import { readSigned, readUntrustedField, recordKey } from '../../storage/snapshots/signed-files.ts';
 import { type Catalog, CatalogSchema } from '../catalog.ts';
-import { type CatalogFile, type Listing, MAX_SNAPSHOTS } from './listing.ts';
 import type { CatalogMemory } from '../memory.ts';
+import { type CatalogFile, type Listing, MAX_SNAPSHOTS } from './listing.ts';
 
 /**
  * The value of the field `record`, which says what kind of file this is. Other files, such as manifests, only
  * have that field if they are signed, but a catalog always has it.
  */
-const RECORD_TYPE = 'catalog';
+export const CATALOG_RECORD_TYPE = 'catalog';
 const MAX_CATALOG_BYTES = 32 * 1024 * 1024;
 /**
  * At most this many revisions are read or deleted at a time, because an attacker could add any number of
  * forged revisions. The next listing or update continues with the others.
  */
-const MAX_REVISIONS_AT_ONCE = 100;
-const MAX_ATTEMPTS = 3;
+export const MAX_REVISIONS_AT_ONCE = 100;
 
 export type CatalogReading =
   /** The destination has a trusted catalog that this node has not read yet. */
@@ -126,7 +122,7 @@ function toUnreadable({ code, message }: RejectedCatalog): CatalogReading {
 }
 
 /** Reads a revision, or says why that file is unusable. Rejects if the destination itself fails. */
-async function tryReadRevision(
+export async function tryReadRevision(
   folder: SnapshotFolder,
   revision: number,
   signal: AbortSignal,
@@ -142,16 +138,20 @@ async function tryReadRevision(
   }
 }
 
-async function readRevision(folder: SnapshotFolder, revision: number, signal: AbortSignal): Promise<Catalog> {
+export async function readRevision(
+  folder: SnapshotFolder,
+  revision: number,
+  signal: AbortSignal,
+): Promise<Catalog> {
   const parse = (fields: Fields) => {
     // The revision in the content must match the file name. Otherwise, an attacker could store an old catalog
     // under the name of a newer revision.
-    parseRecord(v.object({ record: v.literal(RECORD_TYPE), revision: v.literal(revision) }), fields);
+    parseRecord(v.object({ record: v.literal(CATALOG_RECORD_TYPE), revision: v.literal(revision) }), fields);
     // An older catalog has its pins in `protections`. Ignoring them would let retention delete those snapshots.
     return parseRecord(CatalogSchema, { pins: fields.protections, ...fields });
   };
   const key = recordKey(folder, catalogName(revision));
-  return (await readSigned(folder, RECORD_TYPE, key, parse, signal, MAX_CATALOG_BYTES)).content;
+  return (await readSigned(folder, CATALOG_RECORD_TYPE, key, parse, signal, MAX_CATALOG_BYTES)).content;
 }
 
 /**
@@ -190,118 +190,4 @@ export function findLatestRevision(
       ? files.find(({ revision }) => revision <= maxRevision)
       : files.find(({ version }) => version === catalog_version);
   return latest?.revision ?? 0;
-}
-
-export interface StoredRevisions extends Pick<Listing, 'catalogs'> {
-  /** The listed revision that the next catalog must exceed, or 0 if there is none. */
-  readonly latestRevision: number;
-}
-
-/**
- * Stores a changed catalog as the next revision, reads it back, and returns it. `listed` is from before the
- * change. Rejects with `storage_exists` if another node has stored a revision since that listing.
- */
-export async function storeCatalog(
-  folder: SnapshotFolder,
-  changed: Catalog,
-  listed: StoredRevisions,
-  { now, isLastAttempt }: { readonly now: Date; readonly isLastAttempt: boolean },
-  signal: AbortSignal,
-): Promise<Catalog> {
-  const takenRevisions = new Set(listed.catalogs.map(({ revision }) => revision));
-  let revision = Math.max(changed.revision, listed.latestRevision);
-  for (let skipped = 0; ; skipped++) {
-    revision = findFreeRevision(revision, takenRevisions);
-    const fields = { ...changed, revision, destination: folder.storage.name, stored_at: now.toISOString() };
-    // Validate the catalog first, so that a catalog that readers would reject is never stored.
-    const catalog = parseRecord(CatalogSchema, fields);
-    const object = { key: recordKey(folder, catalogName(revision)), replaces: false };
-    try {
-      await storeSigned(folder, RECORD_TYPE, object, { record: RECORD_TYPE, ...catalog }, signal);
-    } catch (error) {
-      // Earlier attempts list again instead, because another node's upload might not be visible yet.
-      const canSkip = isLastAttempt && skipped < MAX_REVISIONS_AT_ONCE && hasCode(error, 'storage_exists');
-      if (canSkip && (await isTakenByJunk(folder, revision, signal))) continue;
-      throw error;
-    }
-    await confirmStored(folder, catalog, signal);
-    // The previous revision stays, because other nodes might have listed it and be about to read it. If the
-    // numbers have started over, it has to go, because it would hide the new revision.
-    const outdated = listed.catalogs.filter(
-      (file) => file.revision !== changed.revision || file.revision > revision,
-    );
-    // The credentials or an object lock can forbid deleting, so a failure is ignored. The next update tries
-    // again.
-    await ignoreFailure(removeRevisions(folder, outdated, signal), signal);
-    return catalog;
-  }
-}
-
-/**
- * Returns the first number after `revision` that no listed file has, because a forged file cannot always be
- * deleted. After the highest possible number, the numbers start over. Only a forged catalog at a destination
- * without signatures can lead that far.
- */
-function findFreeRevision(revision: number, takenRevisions: ReadonlySet<number>): number {
-  let next = revision;
-  do next = next >= MAX_REVISION ? 1 : next + 1;
-  while (takenRevisions.has(next));
-  return next;
-}
-
-/** Whether something other than a trusted catalog occupies this name, such as a forged file or a directory. */
-async function isTakenByJunk(
-  folder: SnapshotFolder,
-  revision: number,
-  signal: AbortSignal,
-): Promise<boolean> {
-  const { status } = await tryReadRevision(folder, revision, signal);
-  return status === 'untrusted' || status === 'deleted';
-}
-
-/**
- * Reads a catalog back after storing it, and rejects with `storage_exists` if the file has other content.
- * Some storage services cannot refuse to overwrite a file. There, this is the only way to notice that another
- * node has stored the same revision.
- */
-async function confirmStored(folder: SnapshotFolder, catalog: Catalog, signal: AbortSignal): Promise<void> {
-  try {
-    if (isDeepStrictEqual(await readRevision(folder, catalog.revision, signal), catalog)) return;
-  } catch (error) {
-    // The catalog cannot be read back if the bucket archives every new object. That is acceptable, because
-    // the upload has already checked the size and the checksum of the file.
-    if (hasCode(error, 'object_cold')) return;
-    if (!hasCode(error, 'not_found', 'unsigned', 'storage_mismatch')) throw error;
-  }
-  const fact = `another process has replaced ${catalogName(catalog.revision)}`;
-  throw new SnapshotError('storage_exists', fact, {
-    subject: folder.storage.name,
-    advice: 'find out who else writes there',
-  });
-}
-
-/** Deletes revisions. It begins with the oldest, whose object locks end first. */
-async function removeRevisions(
-  folder: SnapshotFolder,
-  latestFirst: readonly CatalogFile[],
-  signal: AbortSignal,
-): Promise<void> {
-  for (const { revision } of latestFirst.toReversed().slice(0, MAX_REVISIONS_AT_ONCE))
-    await folder.storage.hide(recordKey(folder, catalogName(revision)), signal);
-}
-
-/**
- * Runs `change`, which reads, changes and stores a catalog. Runs `change` again if another node has stored a
- * catalog in between.
- */
-export async function retryOnConflict<Result>(
-  change: (isLastAttempt: boolean) => Promise<Result>,
-): Promise<Result> {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await change(attempt === MAX_ATTEMPTS);
-    } catch (error) {
-      if (!hasCode(error, 'storage_exists') || attempt === MAX_ATTEMPTS) throw error;
-    }
-  }
 }

@@ -1,135 +1,49 @@
-// Compares a destination with its catalog. The result is an *inventory*. A file is missing if it is expected
-// and has not expired, but is not there. The leader, the standbys and the watcher all apply this rule, and
-// none of them needs to know the setting `retain`. A missing snapshot causes an alert
-// (`monitoring/problems/destination-problems.ts`). If it was the latest one, the leader also replaces it
-// (`cluster/schedule-start.ts`).
+// This folder reads a destination, and never writes to it. This file makes a view from a listing (`listing.ts`,
+// `snapshot-metadata.ts`) and the catalog (`read-catalog.ts`). Retention also needs `inspect-new-files.ts`.
 
 import { formatMessage, hasCode, type SnapshotError } from '../../errors.ts';
-import { timeOfFile } from '../../snapshot/name.ts';
-import {
-  INACCESSIBLE_FILE_CODES,
-  isInFuture,
-  lacksManifest,
-  type StoredSnapshot,
-} from '../../snapshot/stored-snapshot.ts';
+import { INACCESSIBLE_FILE_CODES, isInFuture, lacksManifest } from '../../snapshot/stored-snapshot.ts';
 import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
-import type { LastDrill } from '../../storage/snapshots/markers.ts';
 import { readLatestDrill, splitDrillRecords } from '../../storage/snapshots/results.ts';
-import { findExemptFromExpiry } from '../catalog.ts';
-import {
-  type CatalogReading,
-  findLatestRevision,
-  readCatalog,
-  type StoredRevisions,
-} from './read-catalog.ts';
+import { type ListedView, type Observation, toView, type View, type ViewSettings } from '../view.ts';
 import { type Listing, type ListOptions, listSnapshots } from './listing.ts';
-import { type CatalogMemory, expectedFiles, rememberCatalog, rememberFiles, rememberPins } from '../memory.ts';
+import { type CatalogReading, readCatalog } from './read-catalog.ts';
 
-export interface CataloguedFolder extends SnapshotFolder {
-  /** The setting `expires_after`: the age at which a lifecycle rule or a script deletes the files. */
-  readonly expiresAfterMs?: number | undefined;
-}
+export interface CataloguedFolder extends SnapshotFolder, ViewSettings {}
 
-export interface Inventory extends Listing, StoredRevisions {
-  readonly lastDrill: LastDrill | undefined;
-  /**
-   * What the node has to remember about the destination from now on. It combines what the node knew before
-   * with the stored catalog and the files in this listing.
-   */
-  readonly memory: CatalogMemory;
-  /** The names of the verified files, which this listing adds to the expected ones. */
-  readonly added: readonly string[];
-  /** The names of the missing snapshots and drill records, latest first. */
-  readonly missing: readonly string[];
-  /**
-   * The names of the expected files that are gone, but do not count as missing, because they are older than
-   * the setting `expires_after`.
-   */
-  readonly expired: readonly string[];
-  /**
-   * Why this node cannot read the catalog or the manifests. If this is set, the node must not store a
-   * catalog.
-   */
-  readonly readError: SnapshotError | undefined;
-}
-
-/** What a node knows about a destination from its earlier listings and uploads. */
-export interface KnownContents extends CatalogMemory {
-  readonly snapshots?: readonly StoredSnapshot[];
-  readonly verifications?: ListOptions['verifications'];
-}
-
-export interface InventoryContext {
-  readonly known: KnownContents;
-  readonly clusterId: string | undefined;
+export interface ViewContext extends Omit<ListOptions, 'previous'> {
+  readonly previous: View;
   readonly now: Date;
 }
 
-/**
- * Lists a destination, reads its catalog, and finds the missing files. It writes nothing to the destination.
- */
-export async function takeInventory(
+export async function readView(
   folder: CataloguedFolder,
-  context: InventoryContext,
+  context: ViewContext,
   signal: AbortSignal,
-): Promise<Inventory> {
-  const first = await inspectOnce(folder, context, signal);
+): Promise<ListedView> {
+  const read = async (previous: View) =>
+    toView(previous, await observe(folder, { ...context, previous }, signal), folder, context.now);
+  const first = await read(context.previous);
   if (first.missing.length === 0) return first;
   // The leader can store or delete snapshots during a listing. So a file only counts as missing if a second
   // listing agrees. That second listing sees both the leader's changes and its new catalog.
-  const second = await inspectOnce(
-    folder,
-    { ...context, known: { ...context.known, ...first.memory } },
-    signal,
-  );
+  const second = await read({ ...first, snapshots: context.previous.snapshots });
   const missingInFirst = new Set(first.missing);
   const added = [...first.added, ...second.added];
   return { ...second, added, missing: second.missing.filter((name) => missingInFirst.has(name)) };
 }
 
-async function inspectOnce(
-  folder: CataloguedFolder,
-  { known, clusterId, now }: InventoryContext,
+async function observe(
+  folder: SnapshotFolder,
+  context: ViewContext,
   signal: AbortSignal,
-): Promise<Inventory> {
-  const { snapshots: earlier, verifications } = known;
-  const listed = await listSnapshots(folder, { clusterId, earlier, verifications }, signal);
-  const { lastDrill, drills } = await readDrills(folder, listed.drills, now, signal);
-  const listing = { ...listed, lastDrill, drills };
-  // If the destination has a static name for its snapshot, each run overwrites the same file. Such a
-  // destination has no catalog, so nothing can be missing.
-  if (folder.staticName !== undefined)
-    return {
-      ...listing,
-      latestRevision: 0,
-      memory: { seen: [] },
-      added: [],
-      missing: [],
-      expired: [],
-      readError: undefined,
-    };
-
-  const reading = await readCatalog(folder, listing, known, signal);
-  const readError = findReadError(folder, listing, reading, now);
-  // If this node cannot read the catalog or the manifests, it only expects the files that it has uploaded
-  // itself. So the listed files are not added. Otherwise, the node would again expect the files that its
-  // retention has just dropped.
-  const added = readError ? [] : [...verifiedNames(listing.snapshots, now), ...drills];
-  const memory = rememberFiles(rememberReading(folder, known, reading, now), added);
-
-  // If the stored catalog cannot be read, it might no longer expect an absent file. That file still counts as
-  // missing, because an attacker could otherwise hide deletions by making the catalog unreadable.
-  const { missing, expired } = findAbsent(listing, memory, folder, now);
-  return {
-    ...listing,
-    snapshots: applyCatalog(listing.snapshots, memory),
-    latestRevision: findLatestRevision(listing.catalogs, memory, reading),
-    memory,
-    added,
-    missing,
-    expired,
-    readError,
-  };
+): Promise<Observation> {
+  const { previous, now } = context;
+  const listed = await listSnapshots(folder, context, signal);
+  const listing = { ...listed, ...(await readDrills(folder, listed.drills, now, signal)) };
+  if (folder.staticName !== undefined) return { ...listing, reading: undefined, readError: undefined };
+  const reading = await readCatalog(folder, listing, previous, signal);
+  return { ...listing, reading, readError: findReadError(folder, listing, reading, now) };
 }
 
 /**
@@ -141,7 +55,7 @@ async function readDrills(
   files: readonly string[],
   now: Date,
   signal: AbortSignal,
-): Promise<Pick<Inventory, 'lastDrill' | 'drills'>> {
+): Promise<Pick<Observation, 'lastDrill' | 'drills'>> {
   try {
     const latest = await readLatestDrill(folder, files, now, signal);
     return {
@@ -152,22 +66,6 @@ async function readDrills(
     if (!hasCode(error, ...INACCESSIBLE_FILE_CODES)) throw error;
     return { lastDrill: undefined, drills: files };
   }
-}
-
-function rememberReading(
-  folder: SnapshotFolder,
-  previous: CatalogMemory,
-  reading: CatalogReading,
-  now: Date,
-): CatalogMemory {
-  // Without a catalog, this call only strips the fields that do not belong to a `CatalogMemory`.
-  if (reading.result !== 'read') return rememberCatalog(previous, undefined, folder);
-  // A catalog cannot have been stored later than it was read. A forged time in the future would otherwise
-  // make all real catalogs look older.
-  const isFromFuture = (reading.catalog.stored_at ?? '') > now.toISOString();
-  const catalog = isFromFuture ? { ...reading.catalog, stored_at: now.toISOString() } : reading.catalog;
-  const memory = rememberPins(rememberCatalog(previous, catalog, folder), catalog, now);
-  return { ...memory, catalog_version: reading.version };
 }
 
 /**
@@ -195,60 +93,5 @@ function findReadError(
   return error.reworded({
     message: `cannot read the catalog and the manifests without ${permission}`,
     advice: `give the daemon ${permission} at this destination`,
-  });
-}
-
-/** Returns the names of the snapshots that belong in the catalog. */
-export function verifiedNames(snapshots: readonly StoredSnapshot[], now: Date): readonly string[] {
-  const verified = snapshots.filter(
-    (snapshot) => snapshot.state === 'verified' && !isInFuture(snapshot, now),
-  );
-  return verified.map(({ name }) => name);
-}
-
-function findAbsent(
-  listing: Listing,
-  memory: CatalogMemory,
-  { expiresAfterMs }: CataloguedFolder,
-  now: Date,
-): Pick<Inventory, 'missing' | 'expired'> {
-  // A snapshot only counts as present if its manifest exists, too.
-  const complete = listing.snapshots.filter((snapshot) => !lacksManifest(snapshot));
-  const present = new Set([...complete.map(({ name }) => name), ...listing.drills]);
-  const exemptFromExpiry = findExemptFromExpiry(memory.catalog, now);
-  const missing: string[] = [];
-  const expired: string[] = [];
-  for (const name of expectedFiles(memory)) {
-    if (present.has(name)) continue;
-    // If there are too many files, the listing leaves out the oldest files. Those might still exist, so they
-    // do not count as missing.
-    if (listing.truncatedBefore && timeOfFile(name) < listing.truncatedBefore.getTime()) continue;
-    const isOldEnough = expiresAfterMs !== undefined && now.getTime() - timeOfFile(name) >= expiresAfterMs;
-    if (isOldEnough && !exemptFromExpiry.has(name)) expired.push(name);
-    else missing.push(name);
-  }
-  return { missing, expired };
-}
-
-/**
- * Marks the listed snapshots as verified where the catalog shows that they were. So a node that has lost its
- * state does not have to verify them again.
- */
-function applyCatalog(
-  snapshots: readonly StoredSnapshot[],
-  memory: CatalogMemory,
-): readonly StoredSnapshot[] {
-  const { obsolete = [], rewritten = [] } = memory.catalog ?? {};
-  const catalogued = new Set([...expectedFiles(memory), ...obsolete]);
-  const intactAt = new Map(rewritten.map(({ name, stored_at }) => [name, stored_at]));
-  return snapshots.map((listed) => {
-    const { name, stored_at } = listed;
-    const isUnchanged = intactAt.get(name) === stored_at && listed.state !== 'damaged';
-    const snapshot = isUnchanged ? { ...listed, checked_at: stored_at } : listed;
-    if (snapshot.state !== 'unreadable' || !catalogued.has(name)) return snapshot;
-    // The snapshot was verified when it entered the catalog, so it still counts as verified although its
-    // manifest cannot be read now.
-    const { why: _, ...facts } = snapshot;
-    return { ...facts, state: 'verified' };
   });
 }

@@ -6,7 +6,12 @@ import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import { Count, type Parsed, Timestamp } from '../../base/schema.ts';
 import { DAY_MS } from '../../base/units.ts';
-import { combinePolicies, keepsLess, type RetentionPolicy } from '../../configuration/keys/retention.ts';
+import {
+  combinePolicies,
+  KEEP_ALL,
+  keepsLess,
+  type RetentionPolicy,
+} from '../../configuration/keys/retention.ts';
 import { HostName } from '../../snapshot/record-fields.ts';
 
 export const RetainSchema = v.object({
@@ -34,42 +39,39 @@ export type LowerRetain = Parsed<typeof LowerRetainSchema>;
 
 const WAITING_PERIOD_MS = 2 * DAY_MS;
 
+interface RecordedRetain {
+  readonly retain: RetentionPolicy | null;
+  readonly lower_retain: LowerRetain | null;
+}
+
 /**
- * Returns the rule that retention applies. If that keeps more than the node's own rule, `until` says when the
- * node's rule is going to replace it.
+ * Returns the policy that retention applies at a destination, from its view. If that keeps more than the node's own
+ * `retain`, then `until` says when the wait ends.
  */
 export function findPolicy(
-  own: RetentionPolicy,
-  recorded: Parameters<typeof recordRetain>[0] | undefined,
+  {
+    retain = KEEP_ALL,
+    catalog,
+  }: { readonly retain?: RetentionPolicy | undefined; readonly catalog?: RecordedRetain | undefined },
   now: Date,
-): { readonly policy: RetentionPolicy; readonly until: string | undefined } {
-  const context = { retain: own, isRetainConfirmed: false, node: '', now };
-  const { retain, lower_retain } = recordRetain(recorded ?? { retain: null, lower_retain: null }, context);
-  return { policy: retain, until: lower_retain?.applies_at ?? undefined };
-}
-
-export interface RetainContext {
-  /** This node's setting `retain`. */
-  readonly retain: RetentionPolicy;
-  /** Whether an operator has confirmed that this rule applies right away, even if it keeps less. */
-  readonly isRetainConfirmed: boolean;
-  readonly node: string;
-  readonly now: Date;
-}
-
-export function recordRetain(
-  recorded: { readonly retain: RetentionPolicy | null; readonly lower_retain: LowerRetain | null },
-  { retain: own, isRetainConfirmed, node, now }: RetainContext,
-): { readonly retain: RetentionPolicy; readonly lower_retain: LowerRetain | null } {
-  if (!recorded.retain || !keepsLess(own, recorded.retain) || isRetainConfirmed)
-    return { retain: own, lower_retain: null };
-
+): { readonly policy: RetentionPolicy; readonly until?: string } {
+  if (!catalog?.retain || !keepsLess(retain, catalog.retain)) return { policy: retain };
+  const until =
+    findWait(catalog, retain)?.applies_at ?? new Date(now.getTime() + WAITING_PERIOD_MS).toISOString();
+  if (now.getTime() >= Date.parse(until)) return { policy: retain };
   // The node's rule can also keep snapshots that the recorded one does not, so both apply.
-  const combined = combinePolicies(recorded.retain, own);
-  const waiting = recorded.lower_retain;
-  const applies_at = new Date(now.getTime() + WAITING_PERIOD_MS).toISOString();
-  if (!waiting?.applies_at || !isDeepStrictEqual(waiting.retain, own))
-    return { retain: combined, lower_retain: { retain: own, node, applies_at } };
-  if (now.getTime() < Date.parse(waiting.applies_at)) return { retain: combined, lower_retain: waiting };
-  return { retain: own, lower_retain: null };
+  return { policy: combinePolicies(catalog.retain, retain), until };
+}
+
+/** Returns the fields for the next catalog, which `node` stores with this setting. */
+export function recordRetain(catalog: RecordedRetain, retain: RetentionPolicy, node: string, now: Date) {
+  const { policy, until } = findPolicy({ retain, catalog }, now);
+  const lower_retain = until ? (findWait(catalog, retain) ?? { retain, node, applies_at: until }) : null;
+  return { retain: policy, lower_retain };
+}
+
+function findWait({ lower_retain }: RecordedRetain, retain: RetentionPolicy): LowerRetain | undefined {
+  return lower_retain?.applies_at && isDeepStrictEqual(lower_retain.retain, retain)
+    ? lower_retain
+    : undefined;
 }

@@ -1,73 +1,23 @@
-// Decides which snapshots of a destination to keep, and why. This file does no I/O and does not read the
-// clock.
-//
-// A snapshot is kept for the first of these reasons that applies, and is deleted if none does:
-//
-// 1. It might not belong to this cluster, or it is pinned.
-// 2. A rule in the setting `retain` keeps it.
-// 3. The cluster's history has a recent break, and the rules kept this snapshot at that time.
-// 4. The snapshot is damaged and the daemon still has to report that, or it still has to be copied to a
-//    destination that lacks it, or its manifest might still arrive.
-//
-// If deleting might be unsafe, for example with a wrong clock, retention is *paused*, and deletes nothing.
+// Applies a policy, such as `last: 3, daily: 7`, to a list of snapshots. Calendar rules use UTC, and keep the
+// latest snapshot of each period.
 
-import { DAY_MS, formatDuration, HOUR_MS, MINUTE_MS } from '../../base/units.ts';
+import { DAY_MS, formatDuration, HOUR_MS } from '../../base/units.ts';
 import { keepsEverything, type RetentionPolicy } from '../../configuration/keys/retention.ts';
-import { type Advice, advise, cli, type ErrorCode, SnapshotError } from '../../errors.ts';
 import { timeOfFile } from '../../snapshot/name.ts';
 import {
   hasUnknownContents,
-  isFromOtherCluster,
   isInFuture,
   isRewritten,
   isSafetySnapshot,
   isVerifiedRegularSnapshot,
-  lacksManifest,
   type StoredSnapshot,
   wasStoredPromptly,
 } from '../../snapshot/stored-snapshot.ts';
-import { type HistoryBreak, hasTooManyBreaks, recentBreaks } from '../breaks.ts';
 
-export interface RetentionPlan {
-  /** The snapshots to keep, latest first. */
-  readonly keep: readonly { readonly name: string; readonly reasons: readonly string[] }[];
-  /**
-   * The names of the snapshots to delete. The oldest comes first, so that an interruption leaves the most
-   * recent snapshots.
-   */
-  readonly remove: readonly string[];
-  /** Why retention is paused, if it is. `remove` is then empty. */
-  readonly pauseReason: SnapshotError | undefined;
-}
-
-export interface RetentionContext {
+export interface PolicyContext {
   readonly now: Date;
-  readonly clusterId: string | undefined;
-  /**
-   * The time between two scheduled snapshots. When the rule `retain.within` works out the age of a snapshot,
-   * a longer time, such as an outage, only counts as this long.
-   */
-  readonly everyMs?: number;
-  /**
-   * Whether the setting `frequency` is invalid. Snapshots are then taken at another interval than the
-   * operator meant, so retention is paused.
-   */
-  readonly hasInvalidFrequency?: boolean | undefined;
-  /** How far `now` is ahead of Vault's clock. It is negative if `now` is behind. */
-  readonly skewMs?: number | undefined;
-  /** Why each pinned snapshot must stay, by its name. */
-  readonly pins?: ReadonlyMap<string, string>;
-  /**
-   * The names of the snapshots that the catalog expects at this destination, but that are gone. The plan
-   * keeps or removes them as if they existed.
-   */
-  readonly missing?: readonly string[];
-  readonly breaks?: readonly HistoryBreak[];
-  /**
-   * The snapshots that another destination lacks, as a map from the snapshot's name to the name of that
-   * destination. They are kept, so that the `copy` command can still copy them from this destination.
-   */
-  readonly missingAt?: ReadonlyMap<string, string>;
+  /** The time between two scheduled snapshots. For the rule `within`, an outage only counts as this long. */
+  readonly everyMs?: number | undefined;
 }
 
 /**
@@ -96,125 +46,29 @@ const RANK = {
 } as const;
 type Rank = (typeof RANK)[keyof typeof RANK];
 
-interface Candidate {
+export interface Candidate {
   readonly name: string;
   readonly takenMs: number;
   readonly rank: Rank;
-  readonly isMissingOrDamaged: boolean;
-  readonly hasUnknownContents: boolean;
-  readonly awaitsManifest: boolean;
-  /**
-   * Why retention must leave the snapshot alone, such as "from another cluster". If this is set, the snapshot
-   * is never deleted, and does not count toward rules such as `last: 3`.
-   */
-  readonly exemption: string | undefined;
+  /** This is undefined if the snapshot is missing. */
+  readonly snapshot?: StoredSnapshot;
 }
 
 /** The reasons to keep each snapshot, by name. */
 type Reasons = ReadonlyMap<string, readonly string[]>;
 
-/**
- * Returns which snapshots to keep and which to delete. Calendar rules, such as `daily`, use UTC, and keep the
- * latest snapshot of each period.
- */
-export function planRetention(
+/** Ranks the existing and the missing snapshots. The result is sorted latest first. */
+export function toCandidates(
   snapshots: readonly StoredSnapshot[],
-  policy: RetentionPolicy,
-  configuredContext: RetentionContext,
-): RetentionPlan {
-  const context = { ...configuredContext };
-  if (context.everyMs !== undefined)
-    context.everyMs = actualIntervalMs(context.everyMs, snapshots, context.now);
-  const candidates = toCandidates(snapshots, context);
-  const counted = candidates.filter(({ exemption }) => exemption === undefined);
-  const keptByRules = applyRulesToEachRank(counted, policy, context);
-  const keptByBreaks = keepAroundBreaks(counted, policy, context);
-  const decisions = candidates.map((candidate) => {
-    const { name, exemption } = candidate;
-    const overridingReason = exemption ?? context.pins?.get(name);
-    if (overridingReason) return { name, reasons: [overridingReason] };
-    return {
-      name,
-      reasons: keptByRules.get(name) ?? keptByBreaks.get(name) ?? keepForRepair(candidate, context),
-    };
-  });
-  const unwanted = decisions.filter(({ reasons }) => reasons.length === 0).map(({ name }) => name);
-
-  const pauseReason = unwanted.length > 0 ? findPauseReason(snapshots, context) : undefined;
-  if (pauseReason === undefined)
-    return {
-      keep: decisions.filter(({ reasons }) => reasons.length > 0),
-      remove: unwanted.reverse(),
-      pauseReason,
-    };
-  const keep = decisions.map(({ name, reasons }) => ({
-    name,
-    reasons: reasons.length > 0 ? reasons : ['retention is paused'],
-  }));
-  return { keep, remove: [], pauseReason };
-}
-
-/**
- * If cron or a timer starts the runs, their interval is measured from this many snapshots. That is enough
- * that a few outages do not change the median.
- */
-const INTERVAL_SAMPLES = 8;
-
-/**
- * Corrects `everyMs` if cron or a timer runs the program with `--once`. The setting `frequency` then says
- * nothing about the time between two snapshots, so the median distance between the latest snapshots is used.
- * Otherwise, the rule `retain.within` would treat the day between two nightly runs as an outage, and keep
- * snapshots for far too long.
- */
-export function actualIntervalMs(everyMs: number, snapshots: readonly StoredSnapshot[], now: Date): number {
-  const good = snapshots.filter(
-    (snapshot) => isVerifiedRegularSnapshot(snapshot) && !isInFuture(snapshot, now),
-  );
-  const latest = good.sort((a, b) => (a.taken_at < b.taken_at ? 1 : -1)).slice(0, INTERVAL_SAMPLES);
-  const isExternal = latest.every(({ manifest }) => manifest?.reason !== 'schedule');
-  if (latest.length < INTERVAL_SAMPLES || !isExternal) return everyMs;
-  const times = latest.map(({ taken_at }) => Date.parse(taken_at));
-  const distancesMs = times.slice(1).map((ms, index) => times[index]! - ms);
-  const medianMs = distancesMs.sort((a, b) => a - b)[Math.floor(distancesMs.length / 2)]!;
-  return Math.max(everyMs, medianMs);
-}
-
-/**
- * Returns all snapshots that retention decides about, latest first: those that exist at the destination, and
- * those that the catalog expects but that are gone.
- */
-function toCandidates(snapshots: readonly StoredSnapshot[], context: RetentionContext): readonly Candidate[] {
-  const missing = new Set(context.missing);
-  const isShared = isSharedWithOtherCluster(snapshots, context);
-  const listed = snapshots
-    .filter(({ name }) => !missing.has(name))
-    .map((snapshot) => ({
-      name: snapshot.name,
-      takenMs: Date.parse(snapshot.taken_at),
-      rank: rankOf(snapshot),
-      isMissingOrDamaged: snapshot.state === 'damaged',
-      hasUnknownContents: hasUnknownContents(snapshot),
-      awaitsManifest: awaitsManifest(snapshot, context.now),
-      exemption: findExemption(snapshot, isShared, context),
-    }));
-  const absent = [...missing].map((name) => ({
-    name,
-    takenMs: timeOfFile(name),
-    rank: RANK.missing,
-    isMissingOrDamaged: true,
-    hasUnknownContents: false,
-    awaitsManifest: false,
-    exemption: undefined,
-  }));
-  return [...listed, ...absent].sort((a, b) => b.takenMs - a.takenMs || (a.name < b.name ? 1 : -1));
-}
-
-/**
- * Whether the manifest, which might pin the snapshot, can still be on its way. `copy` stores it after the
- * snapshot, and some services date an object from the start of its upload.
- */
-function awaitsManifest(snapshot: StoredSnapshot, now: Date): boolean {
-  return lacksManifest(snapshot) && Math.abs(now.getTime() - Date.parse(snapshot.stored_at)) < HOUR_MS;
+  missing: readonly string[],
+): readonly Candidate[] {
+  const candidates = new Map<string, Candidate>();
+  for (const snapshot of snapshots) {
+    const { name, taken_at } = snapshot;
+    candidates.set(name, { name, takenMs: Date.parse(taken_at), rank: rankOf(snapshot), snapshot });
+  }
+  for (const name of missing) candidates.set(name, { name, takenMs: timeOfFile(name), rank: RANK.missing });
+  return [...candidates.values()].sort((a, b) => b.takenMs - a.takenMs || (a.name < b.name ? 1 : -1));
 }
 
 function rankOf(snapshot: StoredSnapshot): Rank {
@@ -222,37 +76,6 @@ function rankOf(snapshot: StoredSnapshot): Rank {
   if (snapshot.state !== 'verified') return RANK.unverified;
   if (isRewritten(snapshot)) return RANK.rewritten;
   return wasStoredPromptly(snapshot) ? RANK.original : RANK.copied;
-}
-
-/**
- * Whether another cluster still stores its snapshots at this destination. If all snapshots of the other
- * cluster are older than all of ours, our cluster has replaced the other cluster, and the location is not
- * shared.
- */
-function isSharedWithOtherCluster(
-  snapshots: readonly StoredSnapshot[],
-  { clusterId }: RetentionContext,
-): boolean {
-  const latestFirst = snapshots.toSorted((a, b) => (a.taken_at < b.taken_at ? 1 : -1));
-  const isForeign = latestFirst.map((snapshot) => isFromOtherCluster(snapshot, clusterId));
-  return isForeign.includes(true) && isForeign.indexOf(true) < isForeign.lastIndexOf(false);
-}
-
-/** Returns why retention must leave a snapshot alone, or undefined if the rules apply to it. */
-function findExemption(
-  snapshot: StoredSnapshot,
-  isShared: boolean,
-  { now, clusterId }: RetentionContext,
-): string | undefined {
-  if (snapshot.is_unsigned) return 'not signed';
-  // The unreadable manifest might say that the snapshot is pinned, or that it is from another cluster.
-  if (snapshot.state === 'unreadable') return 'its manifest cannot be read';
-  if (isFromOtherCluster(snapshot, clusterId)) return 'from another cluster';
-  if (snapshot.state === 'suspicious') return 'suspicious';
-  if (isShared && lacksManifest(snapshot)) return 'might be from another cluster';
-  // A snapshot can be dated up to an hour in the future, because the clocks of two nodes can differ. If this
-  // node's clock is off by more than an hour, retention is paused anyway.
-  return Date.parse(snapshot.taken_at) > now.getTime() + HOUR_MS ? 'dated in the future' : undefined;
 }
 
 /**
@@ -264,10 +87,10 @@ function findExemption(
  * A snapshot stays if any round keeps it. So adding a round can never delete a snapshot, but removing a round
  * can. The order of the rounds only decides which reasons are shown.
  */
-function applyRulesToEachRank(
+export function applyPolicy(
   latestFirst: readonly Candidate[],
   policy: RetentionPolicy,
-  context: RetentionContext,
+  context: PolicyContext,
 ): Reasons {
   const runRound = (takesPart: (rank: Rank) => boolean): Reasons => {
     const participants = latestFirst.filter(({ rank }) => takesPart(rank));
@@ -290,53 +113,6 @@ function applyRulesToEachRank(
 }
 
 /**
- * Keeps the snapshots that the rules kept at the time of each recent break in the cluster's history, such as
- * a bootstrap. The snapshots after a break might be from a clone, so for a while they must not displace the
- * earlier snapshots. The first snapshot after the break stays, too, because a recovery needs it to notice the
- * break.
- */
-function keepAroundBreaks(
-  latestFirst: readonly Candidate[],
-  policy: RetentionPolicy,
-  context: RetentionContext,
-): Reasons {
-  const reasons = new Map<string, readonly string[]>();
-  for (const { name } of recentBreaks(context.breaks ?? [], context.now)) {
-    const breakMs = timeOfFile(name);
-    const before = latestFirst.filter(({ takenMs }) => takenMs < breakMs);
-    const atBreak = { ...context, now: new Date(breakMs) };
-    for (const kept of applyRulesToEachRank(before, policy, atBreak).keys())
-      reasons.set(kept, ['from before a break in the history']);
-    reasons.set(name, ['the first one after a break in the history']);
-  }
-  return reasons;
-}
-
-/**
- * Retention keeps a missing or damaged snapshot until it is at least this old, so that there is time to send
- * its alert. An alert needs a listing and two checks, which take up to a minute even with a shorter snapshot
- * interval.
- */
-const TIME_TO_ALERT_MS = 2 * MINUTE_MS;
-
-/**
- * Returns why a snapshot has to stay although no rule of `retain` keeps it: its alert still has to be sent,
- * its manifest might still arrive, or another destination needs a copy. Otherwise, the result is empty.
- */
-function keepForRepair(
-  { name, takenMs, isMissingOrDamaged, awaitsManifest, rank }: Candidate,
-  { now, everyMs = 0, missingAt }: RetentionContext,
-): readonly string[] {
-  // Keep a missing or damaged snapshot for two intervals. With `retain: 1`, the next snapshot would otherwise
-  // displace it, and the problem would disappear before its alert is sent.
-  if (isMissingOrDamaged && now.getTime() - takenMs < Math.max(2 * everyMs, TIME_TO_ALERT_MS))
-    return ['missing or damaged, and kept until that is reported'];
-  if (awaitsManifest) return ['just stored, and its manifest might still arrive'];
-  const lackingDestination = rank === RANK.missing ? undefined : missingAt?.get(name);
-  return lackingDestination ? [`missing at ${lackingDestination}`] : [];
-}
-
-/**
  * Returns the first characters of a time in ISO format. 7 characters identify the month, as in `2026-03`, and
  * 4 the year.
  */
@@ -354,7 +130,7 @@ const CALENDAR_RULES = [
 function applyRules(
   latestFirst: readonly Candidate[],
   policy: RetentionPolicy,
-  { now, everyMs }: RetentionContext,
+  { now, everyMs }: PolicyContext,
 ): Reasons {
   const reasons = new Map<string, readonly string[]>();
   const keep = (kept: readonly Candidate[], reason: string) => {
@@ -377,10 +153,8 @@ function applyRules(
   const verified = latestFirst.filter(({ rank }) => rank >= RANK.copied);
   keep(verified.slice(0, 1), 'the latest verified one');
   // Later snapshots might lack data without anyone noticing, because their contents were not checked.
-  if (verified[0]?.hasUnknownContents) {
-    const checked = verified.filter(({ hasUnknownContents }) => !hasUnknownContents);
-    keep(checked.slice(0, 1), 'the latest one whose contents were checked');
-  }
+  const checked = verified.find(({ snapshot }) => snapshot && !hasUnknownContents(snapshot));
+  if (checked && checked !== verified[0]) keep([checked], 'the latest one whose contents were checked');
   return reasons;
 }
 
@@ -407,28 +181,27 @@ function selectWithin(
   return selected;
 }
 
-/** Returns why it might be unsafe to delete anything. The advice names the command that ends the pause. */
-function findPauseReason(
-  snapshots: readonly StoredSnapshot[],
-  { skewMs = 0, breaks = [], hasInvalidFrequency }: RetentionContext,
-): SnapshotError | undefined {
-  if (!snapshots.some(isVerifiedRegularSnapshot))
-    return pausedError('no snapshot here is verified yet', advise`run ${cli('snapshot')} to store one`);
-  if (hasInvalidFrequency)
-    return pausedError('"frequency" is invalid', 'correct it, then reload the daemon', 'config_invalid');
-  if (hasTooManyBreaks(breaks))
-    return pausedError(
-      `the history has ${breaks.length} breaks, so a clone might store snapshots here`,
-      advise`stop any clone or give it its own prefix, then run ${cli('accept clone')}`,
-      'suspicious',
-    );
-  // Clock skew of up to an hour is tolerated, because the shortest calendar rule is `hourly`.
-  if (Math.abs(skewMs) <= HOUR_MS) return undefined;
-  const difference = `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'}`;
-  const advice = 'correct the wrong clock, for example with "timedatectl set-ntp true"';
-  return pausedError(`this host's clock is ${difference} Vault's clock`, advice);
-}
+/**
+ * If cron or a timer starts the runs, their interval is measured from this many snapshots. That is enough
+ * that a few outages do not change the median.
+ */
+const INTERVAL_SAMPLES = 8;
 
-function pausedError(message: string, advice: Advice, code: ErrorCode = 'refused'): SnapshotError {
-  return new SnapshotError(code, message, { advice: advise`${advice}. Retention is paused until then` });
+/**
+ * Corrects `everyMs` if cron or a timer runs the program with `--once`. The setting `frequency` then says
+ * nothing about the time between two snapshots, so the median distance between the latest snapshots is used.
+ * Otherwise, the rule `retain.within` would treat the day between two nightly runs as an outage, and keep
+ * snapshots for far too long.
+ */
+export function actualIntervalMs(everyMs: number, snapshots: readonly StoredSnapshot[], now: Date): number {
+  const good = snapshots.filter(
+    (snapshot) => isVerifiedRegularSnapshot(snapshot) && !isInFuture(snapshot, now),
+  );
+  const latest = good.sort((a, b) => (a.taken_at < b.taken_at ? 1 : -1)).slice(0, INTERVAL_SAMPLES);
+  const isExternal = latest.every(({ manifest }) => manifest?.reason !== 'schedule');
+  if (latest.length < INTERVAL_SAMPLES || !isExternal) return everyMs;
+  const times = latest.map(({ taken_at }) => Date.parse(taken_at));
+  const distancesMs = times.slice(1).map((ms, index) => times[index]! - ms);
+  const medianMs = distancesMs.sort((a, b) => a - b)[Math.floor(distancesMs.length / 2)]!;
+  return Math.max(everyMs, medianMs);
 }

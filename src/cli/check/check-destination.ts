@@ -4,7 +4,8 @@
 // to, and `check-space.ts` the free space.
 
 import { bestEffort, withTimeout } from '../../base/async/timeout.ts';
-import { listSnapshots } from '../../catalog/read/listing.ts';
+import { readView } from '../../catalog/read/read-view.ts';
+import { EMPTY_VIEW } from '../../catalog/view.ts';
 import type { Cluster, Destination } from '../../cluster/cluster.ts';
 import type { ListedDestination } from '../../cluster/space/measure-space.ts';
 import { otherClusterError } from '../../cluster/wrong-cluster.ts';
@@ -96,11 +97,12 @@ async function checkContents(
   signal: AbortSignal,
 ): Promise<ListedDestination> {
   const { storage } = destination;
-  // The forecast of the free space only needs the size of the latest snapshot, and how many there are.
-  const { snapshots, count } = await listSnapshots(destination, { clusterId: cluster.id, limit: 1 }, signal);
+  // The forecast of the free space only needs the latest snapshot, how many there are, and the recorded rule.
+  const context = { previous: EMPTY_VIEW, clusterId: cluster.id, now: cluster.clock.now(), limit: 1 };
+  const { snapshots, count, catalog } = await readView(destination, context, signal);
   const [latest] = snapshots;
   await refuseOtherCluster(cluster, storage.name, latest && clusterIdOf(latest), signal);
-  return { name: storage.name, snapshots, count };
+  return { name: storage.name, snapshots, count, catalog };
 }
 
 /**

@@ -1,7 +1,7 @@
 import { bestEffort } from '../../base/async/timeout.ts';
 import { NO_LOG } from '../../base/log.ts';
 import { type Note, toDestinationNote } from '../../base/note.ts';
-import { findingsOf } from '../../catalog/memory.ts';
+import type { ListingRange } from '../../catalog/read/listing.ts';
 import type { Cluster, Destination } from '../../cluster/cluster.ts';
 import { type OpenOptions, openCluster } from '../../cluster/open.ts';
 import type { ClusterState } from '../../cluster/state/cluster-state.ts';
@@ -34,7 +34,10 @@ export interface ListedCluster {
 export async function forEachListing(
   context: CommandContext,
   use: (listed: ListedCluster) => Promise<Result>,
-  needsVault = false,
+  {
+    needsVault = false,
+    listingRange,
+  }: { needsVault?: boolean; listingRange?: ListingRange | undefined } = {},
 ): Promise<Result> {
   const { flags, host, stop } = context;
   return await forEachCluster(context, async (loaded) => {
@@ -42,7 +45,7 @@ export async function forEachListing(
     const { cluster: opened, store, close } = openCluster(loaded, options);
     const vault = needsVault ? opened.vault : undefined;
     // Unlike the daemon, wait for a slow destination as long as it takes. The operator can press Ctrl-C.
-    const cluster: Cluster = { ...opened, vault, waitTimeoutMs: Number.POSITIVE_INFINITY };
+    const cluster: Cluster = { ...opened, vault, listingRange, waitTimeoutMs: Number.POSITIVE_INFINITY };
     try {
       const named = selectDestinations(cluster.destinations, flags.destination);
       // To detect missing snapshots, compare with the state that the daemon on this host has saved.
@@ -113,8 +116,7 @@ export function selectDestinations(
 }
 
 /**
- * Returns each destination with the snapshots and the catalog that were found there. A destination that could
- * not be listed is left out.
+ * Returns each destination with its view. A destination that could not be listed is left out.
  */
 export function selectReadable(
   destinations: readonly Destination[],
@@ -123,13 +125,7 @@ export function selectReadable(
   const contents: DestinationContents[] = [];
   for (const destination of destinations) {
     const state = clusterState.destinations.find(({ name }) => name === destination.storage.name);
-    if (!state || state.failure) continue;
-    contents.push({
-      destination,
-      snapshots: state.snapshots,
-      catalog: state.catalog && { ...state.catalog, ...findingsOf(state) },
-      expected: state.missing,
-    });
+    if (state && !state.failure) contents.push({ ...state, destination });
   }
   return contents;
 }

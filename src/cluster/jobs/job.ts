@@ -3,7 +3,7 @@
 // time from the saved state, so no restart, reload or long run can change a schedule.
 //
 // - `snapshot-job.ts` takes a snapshot, with the steps in `prepare.ts` and `deliver.ts`.
-// - `retention-job.ts` decides which old snapshots to delete, and `delete-snapshots.ts` deletes them.
+// - `retention-job.ts` deletes old snapshots, with the code in `catalog/retention/`.
 // - `retain-check-job.ts` lets a standby contradict a `retain` that keeps less than its own.
 // - `verification-job.ts` reads stored snapshots again to find damage.
 // - `cleanup-job.ts` removes what killed processes have left behind.
@@ -13,8 +13,7 @@
 // One snapshot takes this path: `cluster/due.ts` makes it due, and the loop starts `snapshot-job.ts`.
 // `snapshot/receive.ts` downloads and verifies it, while `deliver.ts` uploads it through
 // `storage/snapshots/store-snapshot.ts`. The snapshot job never calls retention. It only records the upload
-// in the state, which makes `retention-job.ts` due. That job gets its plan from `catalog/update.ts`, which
-// applies the rules in `catalog/retention.ts`.
+// in the state, which makes `retention-job.ts` due.
 
 import type { Log } from '../../base/log.ts';
 import { backoffMs, intervalMs, nextTime, type ScheduleRule } from '../../base/time/schedule.ts';

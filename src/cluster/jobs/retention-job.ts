@@ -1,27 +1,21 @@
-// Applies retention at a destination. Retention first stores the next catalog, and then deletes the snapshots
-// that are no longer in it. That way, no node mistakes them for missing.
-//
-// There are two exceptions to this order. At a full destination, the snapshots are deleted first. And a node
-// that cannot read the catalog does not store a new catalog, and only deletes snapshots that it has stored
-// itself.
+// Runs retention at a destination. `catalog/retention/retention.ts` says what that deletes.
 
 import { withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
 import { intervalMs } from '../../base/time/schedule.ts';
 import { describeBreak } from '../../catalog/breaks.ts';
-import type { Catalog } from '../../catalog/catalog.ts';
-import { retryOnConflict, storeCatalog } from '../../catalog/read/read-catalog.ts';
-import { takeInventory } from '../../catalog/read/read-view.ts';
-import { toUnstored } from '../../catalog/memory.ts';
-import { planCatalogUpdate } from '../../catalog/retention/plan.ts';
-import { describePolicy, KEEP_ALL } from '../../configuration/keys/retention.ts';
-import { hasCode, ignoreFailure, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
+import { commit, type DeletionResult } from '../../catalog/commit.ts';
+import { inspectNewFiles } from '../../catalog/read/inspect-new-files.ts';
+import { readView } from '../../catalog/read/read-view.ts';
+import { planUpdate, type Update } from '../../catalog/retention/plan.ts';
+import type { ListedView } from '../../catalog/view.ts';
+import { describePolicy } from '../../configuration/keys/retention.ts';
+import { SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
 import { findRestores } from '../../snapshot/stored-snapshot.ts';
 import type { Storage } from '../../storage/storage.ts';
 import type { Cluster, Destination } from '../cluster.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
-import { withCatalog, withoutFiles } from '../state/record.ts';
-import { deleteSnapshots, type PlannedPrune, type RetentionResult } from '../../catalog/commit.ts';
+import { type ClusterState, latestOf, viewOf } from '../state/cluster-state.ts';
+import { withMemory } from '../state/record.ts';
 import { forEachDestination, type Job, type Task } from './job.ts';
 
 /** Applies retention at each destination that has received a new snapshot. */
@@ -114,64 +108,91 @@ export async function runRetention(
   cluster: Cluster,
   destination: Destination,
   state: ClusterState,
-  options: RetentionOptions,
+  { record, isRetainConfirmed = false }: RetentionOptions,
   signal: AbortSignal,
-): Promise<RetentionResult> {
-  const { storage } = destination;
-  const { record } = options;
-  const store = async (catalog: Catalog, planned: PlannedPrune, isLastAttempt: boolean) => {
-    const attempt = { now: cluster.clock.now(), isLastAttempt };
-    const stored = await storeCatalog(destination, catalog, planned.inventory, attempt, signal).catch(
-      (error: unknown) => {
-        record?.(storage.name, (known) => ({ ...known, unstored: toUnstored(catalog) }));
-        throw error;
-      },
-    );
-    record?.(storage.name, (known) => withCatalog(known, stored, destination));
-    logExtraRetention(cluster.log.child({ destination: storage.name }), stored, planned);
-  };
-  return await retryOnConflict(async (isLastAttempt) => {
-    const planned = await planPrune(cluster, destination, state, options, signal);
-    const { catalog, plan, dropped, unstored, inventory } = planned;
-    if (inventory.readError) {
-      if (!record) throw inventory.readError;
-      record(storage.name, (known) => ({ ...withoutFiles(known, dropped), unstored }));
-    }
-    try {
-      if (catalog && destination.staticName === undefined) await store(catalog, planned, isLastAttempt);
-    } catch (error) {
-      if (!catalog || plan.remove.length === 0 || !(await isFull(storage, error, signal))) throw error;
-      // The destination is full, so make room for the catalog by deleting first.
-      const result = await deleteSnapshots(cluster, destination, planned, signal);
-      // The catalog might still not fit. At least this node then knows that these snapshots are not missing.
-      record?.(storage.name, (known) => withoutFiles(known, result.removed));
-      await store(catalog, planned, isLastAttempt);
-      return result;
-    }
-    return await deleteSnapshots(cluster, destination, planned, signal);
-  });
+): Promise<DeletionResult & { readonly pauseReason: SnapshotError | undefined }> {
+  const { name } = destination.storage;
+  const log = cluster.log.child({ destination: name });
+  const plan = createPlanner(cluster, destination, state, isRetainConfirmed, signal);
+  const { view, change, ...result } = await commit(
+    destination,
+    (view, now) => (view.readError && !record ? Promise.reject(view.readError) : plan(view, now)),
+    {
+      previous: viewOf(state, name),
+      clusterId: cluster.id ?? state.vault.id,
+      clock: cluster.clock,
+      log,
+      remember: (change) => record?.(name, (known) => withMemory(known, change(known))),
+    },
+    signal,
+  );
+  logExtraRetention(log, view, change);
+  return { ...result, pauseReason: change.plan.pauseReason };
 }
 
-/** A destination with less free space than this counts as full, because a catalog might not fit. */
-const MIN_FREE_BYTES = 1_000_000;
+/** Plans the deletions without changing anything. It lists again, because the last listing can be outdated. */
+export async function planPrune(
+  cluster: Cluster,
+  destination: Destination,
+  state: ClusterState,
+  { isRetainConfirmed = false }: RetentionOptions,
+  signal: AbortSignal,
+): Promise<Update & { readonly view: ListedView }> {
+  const plan = createPlanner(cluster, destination, state, isRetainConfirmed, signal);
+  const now = cluster.clock.now();
+  const context = {
+    previous: viewOf(state, destination.storage.name),
+    clusterId: cluster.id ?? state.vault.id,
+    now,
+  };
+  const view = await readView(destination, context, signal);
+  return { ...(await plan(view, now)), view };
+}
 
-/**
- * Whether a write failed because the destination is full. An SFTP server gives no reason for a failure, but
- * it can report its free space.
- */
-async function isFull(storage: Storage, error: unknown, signal: AbortSignal): Promise<boolean> {
-  if (!hasCode(error, 'storage_failed')) return hasCode(error, 'storage_no_space');
-  const freeBytes = await ignoreFailure(storage.freeSpace(signal), signal);
-  return freeBytes !== undefined && freeBytes < MIN_FREE_BYTES;
+/** Returns a function that plans the update for a view, with what the cluster's state knows besides. */
+function createPlanner(
+  cluster: Cluster,
+  destination: Destination,
+  { vault, destinations }: ClusterState,
+  isRetainConfirmed: boolean,
+  signal: AbortSignal,
+) {
+  const { name } = destination.storage;
+  const clusterId = cluster.id ?? vault.id;
+  if (clusterId === undefined)
+    throw new SnapshotError('refused', 'the cluster ID is not known yet', {
+      subject: name,
+      advice: 'make Vault reachable, or set "cluster.id"',
+    });
+  return async (view: ListedView, now: Date): Promise<Update> => {
+    const context = {
+      now,
+      clusterId,
+      node: cluster.node,
+      destination: name,
+      prefix: destination.prefix,
+      isRetainConfirmed,
+      hasStaticName: destination.staticName !== undefined,
+      everyMs: intervalMs(destination.rule, now),
+      hasInvalidFrequency: destination.hasInvalidFrequency,
+      skewMs: vault.skew_ms,
+      missingAt: new Map(destinations.flatMap((other) => other.missing.map((file) => [file, other.name]))),
+      restores: findRestores([view, ...destinations], now),
+      ignoredEngines: cluster.ignoredEngines,
+      lastAcceptedAt: latestOf(destinations.map(({ catalog }) => catalog?.deletion_accepted_at ?? undefined)),
+    };
+    return planUpdate(view, await inspectNewFiles(destination, view, context, signal), context);
+  };
 }
 
 /** Logs the findings that make retention keep more snapshots than usual, but cause no alert. */
 function logExtraRetention(
   log: Log,
-  { breaks, lower_retain }: Catalog,
-  { inventory, notCompared = [] }: PlannedPrune,
+  { catalog: previous }: ListedView,
+  { catalog, notCompared = [] }: Update,
 ): void {
-  const { catalog: previous } = inventory.memory;
+  if (!catalog) return;
+  const { breaks, lower_retain } = catalog;
   if (lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at) {
     const { retain, applies_at } = lower_retain;
     const advice = 'to apply it now, run "vault-snapshotd prune"';
@@ -187,50 +208,4 @@ function logExtraRetention(
     const fields = { event: 'records_not_compared', name };
     log.warn(fields, 'cannot check for a mass deletion; keeping the earlier snapshot for a week');
   }
-}
-
-/**
- * Plans the next catalog and the deletions, without changing anything. It lists the destination again,
- * because the last listing can be outdated.
- */
-export async function planPrune(
-  cluster: Cluster,
-  destination: Destination,
-  { vault, destinations }: ClusterState,
-  { isRetainConfirmed = false }: RetentionOptions,
-  signal: AbortSignal,
-): Promise<PlannedPrune> {
-  const { name } = destination.storage;
-  const clusterId = cluster.id ?? vault.id;
-  if (clusterId === undefined)
-    throw new SnapshotError('refused', 'the cluster ID is not known yet', {
-      subject: name,
-      advice: 'make Vault reachable, or set "cluster.id"',
-    });
-  const now = cluster.clock.now();
-  const memory = destinations.find((candidate) => candidate.name === name) ?? { seen: [] };
-  const inventory = await takeInventory(destination, { known: memory, clusterId, now }, signal);
-  const context = {
-    now,
-    clusterId,
-    node: cluster.node,
-    isRetainConfirmed,
-    // With a static name, each snapshot overwrites the previous snapshot. Any other snapshots at the
-    // destination are not ours to delete, so keep them all.
-    retain: destination.staticName === undefined ? destination.retain : KEEP_ALL,
-    everyMs: intervalMs(destination.rule, now),
-    hasInvalidFrequency: destination.hasInvalidFrequency,
-    skewMs: vault.skew_ms,
-    missingAt: new Map(
-      destinations.flatMap((candidate) => candidate.missing.map((file) => [file, candidate.name])),
-    ),
-    restores: findRestores([inventory, ...destinations], now),
-    ignoredEngines: cluster.ignoredEngines,
-    lastAcceptedAt: destinations
-      .flatMap(({ catalog }) => catalog?.deletion_accepted_at ?? [])
-      .sort()
-      .at(-1),
-  };
-  const update = await planCatalogUpdate(destination, inventory, context, signal);
-  return { ...update, inventory, isRetainConfirmed };
 }

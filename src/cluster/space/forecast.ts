@@ -57,7 +57,7 @@ export function forecastGrowth(space: Space, { destinations, listed, spaces, now
     const countAddedIn = (runCount: number, policy: RetentionPolicy) =>
       Math.min(runCount, countAdded(policy, historyMs + runCount * everyMs));
     // A lower `retain` has to wait, and the disk can fill in the meantime.
-    const { policy, until } = findPolicy(retain, catalog, now);
+    const { policy, until } = findPolicy({ retain, catalog }, now);
     const waitingRuns = until ? Math.ceil((Date.parse(until) - now.getTime()) / everyMs) : 0;
     soon += Math.max(countAddedIn(runs, retain), countAddedIn(Math.min(runs, waitingRuns), policy));
     eventually += countAdded(retain, Number.POSITIVE_INFINITY);

@@ -11,9 +11,7 @@
 
 import * as v from 'valibot';
 import { DateString, FaultSchema, type Parsed } from '../../base/schema.ts';
-import { CatalogMemorySchema } from '../../catalog/memory.ts';
-import { RetainSchema } from '../../catalog/retention/recorded-retain.ts';
-import { VerificationSchema } from '../../catalog/read/snapshot-metadata.ts';
+import { EMPTY_VIEW, type View, ViewSchema } from '../../catalog/view.ts';
 import { type Fault, toFault } from '../../errors.ts';
 import { StoredSnapshotSchema } from '../../snapshot/stored-snapshot.ts';
 import { type LastDrill, LastDrillSchema } from '../../storage/snapshots/markers.ts';
@@ -77,7 +75,7 @@ const LastSnapshotSchema = v.object({
 export type LastSnapshot = Parsed<typeof LastSnapshotSchema>;
 
 const DestinationStateSchema = v.object({
-  ...CatalogMemorySchema.entries,
+  ...ViewSchema.entries,
   name: v.string(),
   location: v.string(),
   /** The kind of storage, such as `aws` or `local`. */
@@ -102,12 +100,6 @@ const DestinationStateSchema = v.object({
   is_outdated: v.optional(v.boolean()),
   /** Since when this process has been able to list the destination without interruption. */
   reachable_since: v.optional(DateString),
-  /** The snapshots from the last listing and those that this node has stored since, latest first. */
-  snapshots: v.array(StoredSnapshotSchema),
-  /** The snapshots that were verified since the last start or reload, because they were new or replaced. */
-  verifications: v.optional(v.record(v.string(), VerificationSchema)),
-  /** This node's own setting `retain`. */
-  retain: v.optional(RetainSchema),
   /** Whether the listing stopped early, so that there are older snapshots than those in `snapshots`. */
   has_more: v.optional(v.boolean()),
   /** The latest good snapshot, from which the schedule continues. */
@@ -118,8 +110,6 @@ const DestinationStateSchema = v.object({
   due_at: DateString,
   /** When the next snapshot becomes overdue. */
   overdue_at: DateString,
-  /** The names of the missing snapshots and drill records, latest first. */
-  missing: v.array(v.string()),
   /** When this node last stored a snapshot while the latest one was damaged or missing. */
   replaced_at: v.optional(DateString),
   /**
@@ -282,6 +272,10 @@ export function isJobRunning(job: JobState): boolean {
  */
 export function toFailure(error: Fault, now: Date, previous?: Failure): Failure {
   return { ...toFault(error), since: previous?.since ?? now.toISOString() };
+}
+
+export function viewOf({ destinations }: ClusterState, name: string): View {
+  return destinations.find((destination) => destination.name === name) ?? EMPTY_VIEW;
 }
 
 /** Returns the latest restore drill on record, on whichever host it ran. */

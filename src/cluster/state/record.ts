@@ -2,15 +2,8 @@
 // of a run. Each returns a new state.
 
 import { isRecord } from '../../base/fields.ts';
-import type { Catalog } from '../../catalog/catalog.ts';
+import { type CatalogMemory, expectedFiles, rememberCatalog, rememberFiles } from '../../catalog/memory.ts';
 import { MAX_SNAPSHOTS } from '../../catalog/read/listing.ts';
-import {
-  type CatalogMemory,
-  expectedFiles,
-  forgetFiles,
-  rememberCatalog,
-  rememberFiles,
-} from '../../catalog/memory.ts';
 import type { SnapshotError } from '../../errors.ts';
 import { takenAt } from '../../snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
@@ -86,31 +79,8 @@ export function withCanaryResult(
   return { ...state, canary_failures: failures };
 }
 
-export function withCatalog(
-  destination: DestinationState,
-  catalog: Catalog,
-  folder: Destination,
-): DestinationState {
-  return withMemory(destination, rememberCatalog(destination, catalog, folder));
-}
-
-/**
- * Records that these files may be absent without counting as missing. This is for a node that cannot record
- * that in the catalog.
- */
-export function withoutFiles(destination: DestinationState, files: readonly string[]): DestinationState {
-  return withMemory(destination, forgetFiles(destination, files));
-}
-
-/** Makes a watcher forget which files it expects, so that it trusts the stored catalog from now on. */
-export function withoutMemory(destination: DestinationState): DestinationState {
-  return withMemory(destination, { catalog: undefined, catalog_version: undefined, seen: [] });
-}
-
-/**
- * Replaces this node's copy of the catalog. A file that it no longer lists stops counting as missing.
- */
-function withMemory(destination: DestinationState, memory: CatalogMemory): DestinationState {
+/** Replaces this node's copy of the catalog. A file that it no longer lists stops counting as missing. */
+export function withMemory(destination: DestinationState, memory: CatalogMemory): DestinationState {
   const expected = new Set(expectedFiles(memory));
   const missing = destination.missing.filter((name) => expected.has(name));
   if (missing.length === 0)
@@ -134,7 +104,7 @@ export function applyListing(
   role: ClusterState['role'],
   now: Date,
 ): DestinationState {
-  const { listed_at, memory, missing, readError } = listing;
+  const { listed_at, catalog, catalog_version, missing, readError } = listing;
   const snapshots = withLaterUploads(listing, destination, now);
   // Use the later of two restore drills: the drill that this node remembers, and the drill in the listing.
   // That way, an attacker cannot hide a drill by putting an older record back. Ignore a drill that is dated
@@ -165,8 +135,8 @@ export function applyListing(
     // time.
     is_outdated: missing.length > 0 || snapshots.some(({ state }) => state === 'damaged'),
   };
-  const merged = rememberFiles(rememberCatalog(destination, memory.catalog, folder), listing.added);
-  return withMemory(listed, { ...merged, catalog_version: memory.catalog_version });
+  const merged = rememberFiles(rememberCatalog(destination, catalog, folder), listing.added);
+  return withMemory(listed, { ...merged, catalog_version });
 }
 
 /**

@@ -1,7 +1,8 @@
 import { bestEffort, unlessAborted, withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
 import { MINUTE_MS } from '../../base/units.ts';
-import { takeInventory } from '../../catalog/read/read-view.ts';
+import { readView } from '../../catalog/read/read-view.ts';
+import { EMPTY_VIEW } from '../../catalog/view.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
 import { suggestWriteOnly } from '../../storage/errors.ts';
 import { locateFolder } from '../../storage/snapshots/folder.ts';
@@ -21,6 +22,7 @@ import {
   toFailure,
   toTime,
   type VaultState,
+  viewOf,
 } from './cluster-state.ts';
 import { applyListing, withoutFutureTimes, withoutListing } from './record.ts';
 
@@ -201,14 +203,7 @@ async function refreshDestination(
   const nowTime = now.toISOString();
   const listing = await waitForListing(cluster, destination, state, signal);
   const previous: DestinationState = {
-    ...(existing ?? {
-      since: nowTime,
-      due_at: nowTime,
-      overdue_at: nowTime,
-      snapshots: [],
-      seen: [],
-      missing: [],
-    }),
+    ...(existing ?? { ...EMPTY_VIEW, since: nowTime, due_at: nowTime, overdue_at: nowTime }),
     name,
     kind: definition.kind,
     retain: destination.retain,
@@ -266,25 +261,20 @@ function isListingFresh(
 async function waitForListing(
   cluster: Cluster,
   destination: Destination,
-  { role, vault, destinations }: ClusterState,
+  state: ClusterState,
   signal: AbortSignal,
 ): Promise<ListingResult | undefined> {
-  const { listings, id, clock } = cluster;
+  const { listings, listingRange, id = state.vault.id, clock } = cluster;
   const { name } = destination.storage;
   const list = async (): Promise<ListingResult> => {
     // A watcher is useless without a listing, so it ignores `write_only`.
-    if (destination.isWriteOnly && role !== 'watcher') {
+    if (destination.isWriteOnly && state.role !== 'watcher') {
       await ignoreCodes(testLogin(destination, signal), 'storage_denied');
       return 'write-only';
     }
     const now = clock.now();
-    const memory = destinations.find((candidate) => candidate.name === name) ?? { seen: [] };
-    const inventory = await takeInventory(
-      destination,
-      { known: memory, clusterId: id ?? vault.id, now },
-      signal,
-    );
-    return { ...inventory, listed_at: now.toISOString() };
+    const context = { ...listingRange, previous: viewOf(state, name), clusterId: id, now };
+    return { ...(await readView(destination, context, signal)), listed_at: now.toISOString() };
   };
   const earlierListing = listings.get(name);
   const listing = earlierListing ?? list().catch(toSnapshotError);

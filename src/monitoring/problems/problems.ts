@@ -1,5 +1,5 @@
 // This folder finds the *problems* of a cluster: what is wrong, and how to fix it. It does no I/O, and only
-// reads the `ClusterState`. For example, `catalog/inventory.ts` notices that a snapshot is missing,
+// reads the `ClusterState`. For example, `catalog/view.ts` notices that a snapshot is missing,
 // `cluster/state/refresh-state.ts` puts that into the state, and this folder turns it into a problem.
 //
 // - This file runs all checks. `problem.ts` defines what they return.

@@ -5,20 +5,17 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { intervalMs } from '../../base/time/schedule.ts';
-import { type Catalog, findPins } from '../../catalog/catalog.ts';
-import { planRetention } from '../../catalog/retention/rules.ts';
+import { findingsOf } from '../../catalog/memory.ts';
+import { findPolicy } from '../../catalog/retention/recorded-retain.ts';
+import { planRetention } from '../../catalog/retention/retention.ts';
+import type { View } from '../../catalog/view.ts';
 import type { Destination } from '../../cluster/cluster.ts';
 import { tickAfter } from '../../cluster/due.ts';
-import { combinePolicies } from '../../configuration/keys/retention.ts';
 import { isInFuture, lacksManifest, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import type { MissingCopy } from '../../storage/snapshots/copy.ts';
 
-export interface DestinationContents {
+export interface DestinationContents extends View {
   readonly destination: Destination;
-  readonly snapshots: readonly StoredSnapshot[];
-  readonly catalog?: Catalog | undefined;
-  /** The names of the files that the destination's catalog lists, but that are missing at the destination. */
-  readonly expected?: readonly string[];
 }
 
 /**
@@ -26,10 +23,11 @@ export interface DestinationContents {
  * snapshots come first, because they are the most valuable.
  */
 export function findMissingCopies(
-  { destination, snapshots, catalog, expected }: DestinationContents,
+  target: DestinationContents,
   sources: readonly DestinationContents[],
   now: Date,
 ): readonly MissingCopy<Destination>[] {
+  const { destination, snapshots } = target;
   // A destination with a static name stores every snapshot under the same file name. It has no history, so
   // there is nothing to copy to it.
   if (destination.staticName !== undefined) return [];
@@ -49,8 +47,8 @@ export function findMissingCopies(
 
   const present = [...existing.values()].filter((snapshot) => !snapshot.is_unsigned);
   const scheduled = keepOnePerInterval(missing, present, destination);
-  const retained = new Set(applyRetention(scheduled, { destination, snapshots: present, catalog }, now));
-  const reportedNames = new Set(expected);
+  const retained = new Set(applyRetention(scheduled, { ...target, snapshots: present }, now));
+  const reportedNames = new Set(target.missing);
   const wanted = missing.filter((copy) => retained.has(copy) || reportedNames.has(copy.snapshot.name));
   return wanted.toSorted((a, b) => (a.snapshot.taken_at < b.snapshot.taken_at ? 1 : -1));
 }
@@ -93,25 +91,26 @@ function keepOnePerInterval(
 /** Returns the missing snapshots that the destination would keep if they were copied there. */
 function applyRetention(
   missing: readonly MissingCopy<Destination>[],
-  { destination: { retain, rule, expiresAfterMs }, snapshots: present, catalog }: DestinationContents,
+  target: DestinationContents,
   now: Date,
 ): readonly MissingCopy<Destination>[] {
+  const { rule, expiresAfterMs } = target.destination;
   // Plan as if suspicious snapshots were verified. A suspicious snapshot can pause retention, but only for a
   // while, and the plan has to show what retention keeps afterwards.
-  const existing = present.map((snapshot) =>
+  const existing = target.snapshots.map((snapshot) =>
     snapshot.state === 'suspicious' ? { ...snapshot, state: 'verified' as const } : snapshot,
   );
   const copies = missing.map(({ snapshot }) => ({ ...snapshot, stored_at: now.toISOString() }));
-  const context = {
-    now,
-    clusterId: undefined,
-    everyMs: intervalMs(rule, now),
-    pins: findPins(catalog, now),
+  const subject = {
+    snapshots: [...existing, ...copies],
+    missing: [],
+    policy: findPolicy(target, now).policy,
+    pins: target.catalog?.pins ?? [],
+    losses: findingsOf(target).losses,
+    breaks: [],
   };
-  const policy = combinePolicies(catalog?.retain ?? retain, retain);
-  const keptNames = new Set(
-    planRetention([...existing, ...copies], policy, context).keep.map(({ name }) => name),
-  );
+  const { keep } = planRetention(subject, { now, clusterId: undefined, everyMs: intervalMs(rule, now) });
+  const keptNames = new Set(keep.map(({ name }) => name));
 
   const isPinned = ({ manifest }: StoredSnapshot) => (manifest?.keep?.until ?? '') > now.toISOString();
   const hasExpired = ({ taken_at }: StoredSnapshot) =>

@@ -3,9 +3,10 @@
 import { baseName } from '../../base/object-key.ts';
 import { pause } from '../../base/time/clock.ts';
 import { formatTime } from '../../base/units.ts';
-import { type Catalog, findExemptFromExpiry } from '../../catalog/catalog.ts';
-import { readCatalog } from '../../catalog/read/read-catalog.ts';
+import type { Catalog } from '../../catalog/catalog.ts';
 import { type Listing, type ListOptions, listSnapshots, MAX_SNAPSHOTS } from '../../catalog/read/listing.ts';
+import { readCatalog } from '../../catalog/read/read-catalog.ts';
+import { classifyAbsent } from '../../catalog/view.ts';
 import type { Destination } from '../../cluster/cluster.ts';
 import { formatMessage, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import { snapshotNameOf, takenAt } from '../../snapshot/name.ts';
@@ -234,11 +235,12 @@ async function tryReadCatalog(
 
 /** Returns the names of the recorded snapshots that are gone, except those that were meant to be deleted. */
 function findMissing(
-  { expiresAfterMs = Number.POSITIVE_INFINITY }: Destination,
-  { snapshots, leftovers, truncatedBefore }: Listing,
+  destination: Destination,
+  listing: Listing,
   catalog: Catalog | undefined,
   now: Date,
 ): readonly string[] {
+  const { snapshots, leftovers } = listing;
   // A snapshot that a recovery has saved only gets into the catalog later, so the manifests count, too. But
   // `accept missing` does not delete them.
   const acceptedAt = new Date(catalog?.missing_accepted_at ?? 0);
@@ -250,12 +252,8 @@ function findMissing(
   for (const { name } of snapshots) names.delete(name);
   for (const name of catalog?.obsolete ?? []) names.delete(name);
 
-  const exemptFromExpiry = findExemptFromExpiry(catalog, now);
-  return [...names].filter((name) => {
-    const time = takenAt(name);
-    if (!time || (truncatedBefore && time < truncatedBefore)) return false;
-    return now.getTime() - time.getTime() < expiresAfterMs || exemptFromExpiry.has(name);
-  });
+  const absent = [...names].filter((name) => takenAt(name));
+  return classifyAbsent(absent, { ...listing, catalog }, destination, now).missing;
 }
 
 /** Describes the latest snapshot according to Vault, which none of the destinations here has. */

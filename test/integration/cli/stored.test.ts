@@ -348,6 +348,23 @@ describe('prune', () => {
     ]);
   });
 
+  it('explains why snapshots beyond "retain" are still there', async () => {
+    const vault = await startFakeLeader();
+    const fixture = await createCliFixture({ settings: { addr: vault.address, retain: 3 } });
+    const until = timeHoursAgo(-24).toISOString();
+    await fixture.put(20, { manifest: { keep: { until, also: [] } } });
+    for (let hours = 0; hours < 14; hours++) await fixture.put(hours);
+    // One run deletes ten snapshots at most.
+    await runJson(fixture, 'prune');
+    await fixture.configure({ retain: 2 });
+
+    expect(pickColumns((await runJson(fixture, 'prune', '--dry-run')).rows, 'name', 'why').slice(2)).toEqual([
+      `${nameHoursAgo(20)} pinned until ${until}`,
+      `${nameHoursAgo(3)} no rule keeps it, but a lock, an error or the limit per run has delayed its deletion`,
+      `${nameHoursAgo(2)} only the earlier "retain" keeps it: last 3`,
+    ]);
+  });
+
   it('keeps the latest verified snapshot if the newer ones are damaged or have no manifest', async () => {
     const vault = await startFakeLeader();
     const fixture = await createCliFixture({ settings: { addr: vault.address, retain: 1 } });

@@ -3,7 +3,7 @@
 
 import { expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import { planRetention } from '../../../src/catalog/retention/rules.ts';
+import { planRetention } from '../../../src/catalog/retention/retention.ts';
 import { findGaps } from '../../../src/cluster/gaps.ts';
 import { snapshotJob } from '../../../src/cluster/jobs/snapshot-job.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
@@ -42,7 +42,8 @@ function retainedSnapshots(...outages: readonly Outage[]) {
       return { name: taken_at, taken_at, stored_at: taken_at, size: 1, state: 'verified', manifest } as const;
     });
 
-  const { keep } = planRetention(snapshots, RETAIN, { now: NOW, clusterId: undefined });
+  const subject = { snapshots, policy: RETAIN, missing: [], pins: [], losses: [], breaks: [] };
+  const { keep } = planRetention(subject, { now: NOW, clusterId: undefined });
   const keptNames = new Set(keep.map(({ name }) => name));
   return snapshots.filter(({ name }) => keptNames.has(name));
 }

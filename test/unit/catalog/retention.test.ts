@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
-import { findPins, newCatalog } from '../../../src/catalog/catalog.ts';
-import { planRetention } from '../../../src/catalog/retention/rules.ts';
+import type { HoldContext, RetentionSubject } from '../../../src/catalog/retention/holds.ts';
+import { planRetention } from '../../../src/catalog/retention/retention.ts';
 import { KEEP_ALL, type RetentionPolicy } from '../../../src/configuration/keys/retention.ts';
 import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
 import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
@@ -33,8 +33,18 @@ const foreign = (time: string) =>
 const plan = (
   snapshots: readonly StoredSnapshot[],
   policy: Partial<RetentionPolicy>,
-  changes: Partial<Parameters<typeof planRetention>[2]> = {},
-) => planRetention(snapshots, { ...KEEP_ALL, ...policy }, { now: NOW, clusterId: 'id-1', ...changes });
+  {
+    missing = [],
+    pins = [],
+    losses = [],
+    breaks = [],
+    ...context
+  }: Partial<RetentionSubject & HoldContext> = {},
+) =>
+  planRetention(
+    { snapshots, policy: { ...KEEP_ALL, ...policy }, missing, pins, losses, breaks },
+    { now: NOW, clusterId: 'id-1', ...context },
+  );
 const removedNames = (...args: Parameters<typeof plan>) => plan(...args).remove;
 const keptNames = (...args: Parameters<typeof plan>) => plan(...args).keep.map(({ name }) => name);
 
@@ -42,9 +52,8 @@ describe('a retention plan', () => {
   it('keeps the last snapshot before a mass deletion until you accept it', () => {
     const losses = [{ name: '2026-01-01', mount: 'secret/', before: 900, after: 30, unit: null }];
     const newer = [snapshotAt('2026-01-05'), snapshotAt('2026-01-04'), snapshotAt('2026-01-03')];
-    const pins = findPins({ ...newCatalog('aws'), losses }, NOW);
     const snapshots = [...newer, damaged('2026-01-02'), snapshotAt('2026-01-01'), snapshotAt('2025-12-31')];
-    expect(keptNames(snapshots, { last: 2 }, { pins })).toEqual(['2026-01-05', '2026-01-04', '2026-01-01']);
+    expect(keptNames(snapshots, { last: 2 }, { losses })).toEqual(['2026-01-05', '2026-01-04', '2026-01-01']);
     expect(keptNames([...newer, snapshotAt('2026-01-01')], { last: 2 })).toEqual([
       '2026-01-05',
       '2026-01-04',
@@ -99,13 +108,13 @@ describe('a retention plan', () => {
   it('keeps a pinned snapshot until its pin ends', () => {
     const until = '2027-07-01T00:00:00.000Z';
     const name = 'raft_snapshot-1767268800000000000.snap';
-    const catalog = { ...newCatalog('aws'), pins: [{ name, until, reason: 'requested' as const }] };
+    const pins = [{ name, until, reason: 'requested' as const }];
     const snapshots = [
       snapshotAt('2026-01-03'),
       snapshotAt('2026-01-02'),
       snapshotAt('2026-01-01', { name }),
     ];
-    const keptAt = (now: Date) => keptNames(snapshots, { last: 1 }, { now, pins: findPins(catalog, now) });
+    const keptAt = (now: Date) => keptNames(snapshots, { last: 1 }, { now, pins });
     expect(keptAt(NOW)).toEqual(['2026-01-03', name]);
     expect(keptAt(new Date(until))).toEqual(['2026-01-03']);
   });

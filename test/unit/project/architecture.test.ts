@@ -123,6 +123,11 @@ describe('the architecture', () => {
     ]);
   });
 
+  it('only stores a catalog or deletes a snapshot in catalog/commit.ts', () => {
+    const users = filesWith(/(?<!function )\b(storeCatalog|snapshotFileKeys)\(/, src);
+    expect(users).toEqual(['src/catalog/commit.ts']);
+  });
+
   it('only uses `process` in main.ts', () => {
     expect(filesWith(touchesProcess, src).filter((path) => path !== 'src/main.ts')).toEqual([]);
   });

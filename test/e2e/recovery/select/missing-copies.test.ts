@@ -4,6 +4,7 @@
 import { describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
+import { EMPTY_VIEW } from '../../../../src/catalog/view.ts';
 import type { Destination } from '../../../../src/cluster/cluster.ts';
 import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
@@ -61,14 +62,16 @@ interface CopyCase {
   readonly nowHour?: number;
 }
 
+function contentsOf(name: string, changes: Partial<Destination>, snapshots: readonly StoredSnapshot[]) {
+  const destination = destinationOf(new MemoryStorage({ name }), changes);
+  return { ...EMPTY_VIEW, destination, retain: destination.retain, snapshots };
+}
+
 /** Returns the snapshots that would be copied, each as the hour in its name. */
 function planCopies({ to = {}, existing = [], expected = [], offered, from = {}, nowHour = 100 }: CopyCase) {
-  const contentsOf = (name: string, changes: Partial<Destination>, snapshots: readonly StoredSnapshot[]) => {
-    return { destination: destinationOf(new MemoryStorage({ name }), changes), snapshots };
-  };
   const now = new Date(START_MS + nowHour * HOUR_MS);
   const copies = findMissingCopies(
-    { ...contentsOf('to', to, existing), expected },
+    { ...contentsOf('to', to, existing), missing: expected },
     [contentsOf('from', from, offered)],
     now,
   );
@@ -166,8 +169,8 @@ describe('copying', () => {
     const { destinations, clock } = fixture.cluster;
     const { destinations: states } = await checkNow(fixture);
     const contents = destinations.map((destination, index) => ({
+      ...states[index]!,
       destination,
-      snapshots: states[index]!.snapshots,
     }));
     const office = contents.pop()!;
     const results: string[] = [];
@@ -214,14 +217,12 @@ describe('copying', () => {
 });
 
 it('leaves out the snapshots that have expired at the destination', () => {
-  const source = {
-    destination: destinationOf(new MemoryStorage()),
-    snapshots: [3, 2, 1].map((hour) => snapshot(hour)),
-  };
-  const target = {
-    destination: destinationOf(new MemoryStorage(), { expiresAfterMs: 2 * HOUR_MS }),
-    snapshots: [],
-  };
+  const source = contentsOf(
+    'from',
+    {},
+    [3, 2, 1].map((hour) => snapshot(hour)),
+  );
+  const target = contentsOf('to', { expiresAfterMs: 2 * HOUR_MS }, []);
   const missing = findMissingCopies(target, [source], new Date(START_MS + 3.5 * HOUR_MS));
   expect(missing.map((copy) => copy.snapshot.name)).toEqual(['3.snap', '2.snap']);
 });

@@ -22,10 +22,10 @@ async function createFixture() {
   return { leader: await createHost(), otherHost: await createHost(), countRequests };
 }
 
-it('sends at most 37 requests with --once, if ten snapshots are stored', async () => {
+it('sends at most 34 requests with --once, if ten snapshots are stored', async () => {
   const { leader, countRequests } = await createFixture();
   await leader.takeSnapshots(12);
-  expect(await countRequests(leader, '--once')).toBeLessThanOrEqual(0);
+  expect(await countRequests(leader, '--once')).toBeLessThanOrEqual(34);
 });
 
 it('verifies a snapshot with as many requests in a long history as in a short one', async () => {

@@ -32,7 +32,7 @@ export const LowerRetainSchema = v.object({
 });
 export type LowerRetain = Parsed<typeof LowerRetainSchema>;
 
-const WAITING_PERIOD_MS = 2 * DAY_MS;
+export const WAITING_PERIOD_MS = 2 * DAY_MS;
 
 /**
  * Returns the rule that retention applies. If that keeps more than the node's own rule, `until` says when the

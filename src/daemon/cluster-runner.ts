@@ -5,7 +5,6 @@ import type { ProcessLog } from '../base/log.ts';
 import { pause } from '../base/time/clock.ts';
 import { cleanupJob } from '../cluster/jobs/cleanup-job.ts';
 import { JOB_NAMES, type Job } from '../cluster/jobs/job.ts';
-import { retainCheckJob } from '../cluster/jobs/retain-check-job.ts';
 import { retentionJob } from '../cluster/jobs/retention-job.ts';
 import { type RunResult, snapshotJob } from '../cluster/jobs/snapshot-job.ts';
 import { changeVerificationJob, verificationJob } from '../cluster/jobs/verification-job.ts';
@@ -130,7 +129,6 @@ export class ClusterRunner {
     const jobs: Job[] = [
       snapshots,
       retentionJob(cluster),
-      retainCheckJob(cluster),
       changeVerificationJob(cluster, reads),
       cleanupJob(cluster),
     ];

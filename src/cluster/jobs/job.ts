@@ -4,7 +4,6 @@
 //
 // - `snapshot-job.ts` takes a snapshot, with the steps in `prepare.ts` and `deliver.ts`.
 // - `retention-job.ts` decides which old snapshots to delete, and `delete-snapshots.ts` deletes them.
-// - `retain-check-job.ts` lets a standby contradict a `retain` that keeps less than its own.
 // - `verification-job.ts` reads stored snapshots again to find damage.
 // - `cleanup-job.ts` removes what killed processes have left behind.
 //
@@ -34,14 +33,7 @@ import {
 } from '../state/cluster-state.ts';
 
 /** Each job needs a row in `monitoring/problems/job-problems.ts`, which turns its failures into problems. */
-export const JOB_NAMES = [
-  'snapshot',
-  'retention',
-  'verification',
-  'changes',
-  'retain_check',
-  'cleanup',
-] as const;
+export const JOB_NAMES = ['snapshot', 'retention', 'verification', 'changes', 'cleanup'] as const;
 export type JobName = (typeof JOB_NAMES)[number];
 
 /**

@@ -108,6 +108,10 @@ const DestinationStateSchema = v.object({
   verifications: v.optional(v.record(v.string(), VerificationSchema)),
   /** This node's own setting `retain`. */
   retain: v.optional(RetainSchema),
+  /** When this node last noticed a change of its own `retain`. */
+  retain_changed_at: v.optional(DateString),
+  /** Since when another node has used a lower `retain`. See `../lower-retain.ts`. */
+  lower_retain_since: v.optional(DateString),
   /** Whether the listing stopped early, so that there are older snapshots than those in `snapshots`. */
   has_more: v.optional(v.boolean()),
   /** The latest good snapshot, from which the schedule continues. */

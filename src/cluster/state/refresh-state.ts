@@ -11,6 +11,7 @@ import type { Cluster, Destination, ListingResult } from '../cluster.ts';
 import { tickAfter, withDueTimes } from '../due.ts';
 import { logIfBug } from '../jobs/job.ts';
 import { logSkippedRun } from '../jobs/run-log.ts';
+import { trackRetain } from '../lower-retain.ts';
 import { refreshDisks } from '../space/refresh-disks.ts';
 import { findWrongClusterError } from '../wrong-cluster.ts';
 import {
@@ -211,7 +212,7 @@ async function refreshDestination(
     }),
     name,
     kind: definition.kind,
-    retain: destination.retain,
+    ...trackRetain(existing, destination.retain, nowTime),
     location: locateFolder(destination),
     is_per_node: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
   };

@@ -135,8 +135,11 @@ function withInterruptedAliases(
   });
 }
 
-/** Counts each run that was in progress as failed, because it ended with the last process. */
-function failInterruptedRuns(jobs: ClusterState['jobs']): ClusterState['jobs'] {
+/**
+ * Counts each run that was in progress as failed, because it ended with the last process. This also drops the
+ * job `retain_check` of version 2.2, whose failures would stay in the metrics forever.
+ */
+function failInterruptedRuns({ retain_check: _, ...jobs }: ClusterState['jobs']): ClusterState['jobs'] {
   const failIfRunning = (job: JobState): JobState =>
     isJobRunning(job) ? { ...job, ended_at: job.started_at, failures: job.failures + 1 } : job;
   return Object.fromEntries(Object.entries(jobs).map(([name, job]) => [name, failIfRunning(job)]));

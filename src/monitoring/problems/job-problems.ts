@@ -46,7 +46,6 @@ const JOB_CHECKS: Readonly<Record<Exclude<JobName, 'snapshot'>, JobCheck>> = {
   retention: (job, state) => describeFailures(job, state, CANNOT_DELETE),
   verification: (job, state) => describeFailures(job, state, CANNOT_VERIFY),
   changes: checkChanges,
-  retain_check: checkRetainContradiction,
   cleanup: checkCleanup,
 };
 
@@ -109,17 +108,6 @@ function checkChanges(job: JobState, state: ClusterState): Iterable<ProblemDraft
     (error, { read_failure }) => isDamage(error) || error.code === read_failure?.code,
   );
   return describeFailures({ ...job, errors }, state, CANNOT_VERIFY);
-}
-
-/** The leader already reports a full destination, and an unusable signing key has its own problem. */
-function checkRetainContradiction(job: JobState, state: ClusterState): Iterable<ProblemDraft> {
-  const errors = selectUnexplained(
-    job,
-    state,
-    ({ code }) => code === 'storage_no_space' || code === state.key_failure?.code,
-  );
-  const prefix = `${state.node} cannot stop a lower "retain" from applying: `;
-  return describeFailures({ ...job, errors }, state, { topic: 'access', prefix, command: 'check' });
 }
 
 /** If a snapshot has failed, too, that problem already shows the cause. */

@@ -1,15 +1,18 @@
 import { formatDuration, formatTime, MINUTE_MS } from '../../base/units.ts';
+import { describeRetainDifference } from '../../cluster/lower-retain.ts';
 import { type ClusterState, toFailure } from '../../cluster/state/cluster-state.ts';
+import { advise, cli } from '../../errors.ts';
 import { CREDENTIAL_NAMES, needsAttention, toCredentialError } from '../../vault/auth/expiry.ts';
-import { withRetrySteps } from './fix.ts';
+import { addReload, addRetry, withRetrySteps } from './fix.ts';
 import { draftProblem, type ProblemDraft } from './problem.ts';
 
-export function* checkNode(state: ClusterState): Generator<ProblemDraft> {
+export function* checkNode(state: ClusterState, now: Date): Generator<ProblemDraft> {
   yield* checkToken(state);
   yield* checkCredentials(state);
   yield* checkKeys(state);
   yield* checkDisks(state);
   yield* checkClock(state);
+  yield* checkRetain(state, now);
 }
 
 function* checkToken(state: ClusterState): Generator<ProblemDraft> {
@@ -63,5 +66,19 @@ function* checkClock({ node, at: checkedAt, vault }: ClusterState): Generator<Pr
     const fact = `clock skew between Vault and ${node}: ${formatDuration(skewMs)}`;
     const advice = 'correct the wrong clock: snapshot names and retention depend on the time';
     yield draftProblem('clock', { code: 'failed', fact, advice, since: checkedAt });
+  }
+}
+
+/** The leader needs no such check, because its own rule applies at once if it keeps more. */
+function* checkRetain(state: ClusterState, now: Date): Generator<ProblemDraft> {
+  if (state.role !== 'standby') return;
+  const change = addReload('set the same "retain" on all nodes', state);
+  const record = advise`${change}. If you have changed it on the leader, run ${cli('snapshot')} there`;
+  const advice = addRetry(record, state, 'check');
+  for (const destination of state.destinations) {
+    const difference = describeRetainDifference(destination, state.node, now);
+    if (!difference) continue;
+    const cause = { ...difference, code: 'failed', advice } as const;
+    yield draftProblem('lower_retain', cause, { destination: destination.name });
   }
 }

@@ -2,6 +2,7 @@ import { formatTime } from '../../base/units.ts';
 import { BREAK_WINDOW_MS, describeSign, hasTooManyBreaks, recentBreaks } from '../../catalog/breaks.ts';
 import { findingsOf } from '../../catalog/memory.ts';
 import { lastSnapshot } from '../../cluster/due.ts';
+import { describeStart } from '../../cluster/lower-retain.ts';
 import { type ClusterState, type DestinationState, latestDrill } from '../../cluster/state/cluster-state.ts';
 import { describePolicy } from '../../configuration/keys/retention.ts';
 import { cli } from '../../errors.ts';
@@ -19,13 +20,10 @@ export function describeExtraRetention(state: ClusterState, now: Date): readonly
 
 function describeLowerRetain({ catalog }: DestinationState, state: ClusterState): string | undefined {
   if (!catalog?.retain || !catalog.lower_retain) return undefined;
-  const { retain, node, applies_at, contradicted_by } = catalog.lower_retain;
+  const { retain, node, applies_at } = catalog.lower_retain;
   const change = `"retain" on ${node} keeps ${describePolicy(retain)} instead of ${describePolicy(catalog.retain)}`;
-  if (applies_at === null)
-    return `${change}. That does not apply while ${contradicted_by} keeps more: set the same on all nodes`;
-  const condition = contradicted_by ? ` unless ${contradicted_by} still keeps more` : '';
   const command = formatFix(cli('prune'), state);
-  return `${change}. That applies from ${formatTime(new Date(applies_at))}${condition}, or when you run ${command} there`;
+  return `${change}. That applies ${describeStart(applies_at)}, or when you run ${command} there`;
 }
 
 function describeLatestBreak(destination: DestinationState, now: Date): string | undefined {

@@ -41,7 +41,7 @@ export function runChecks(state: ClusterState, now: Date): readonly ProblemDraft
     ...checkJobs(state),
     ...checkCanaryWrites(state),
     ...checkDrill(state, now),
-    ...checkNode(state),
+    ...checkNode(state, now),
   ];
   const problems = new Map<string, ProblemDraft>();
   for (const problem of drafts) {

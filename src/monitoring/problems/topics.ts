@@ -57,13 +57,7 @@ export interface TopicRules {
 const CAN_WAIT = 'alerts-that-can-wait';
 
 const TOPICS = {
-  access: {
-    reportedBy: 'each node',
-    resolvedBy: 'access check',
-    jobs: ['retain_check'],
-    delayMs: 5 * MINUTE_MS,
-    guide: CAN_WAIT,
-  },
+  access: { reportedBy: 'each node', resolvedBy: 'access check', delayMs: 5 * MINUTE_MS, guide: CAN_WAIT },
   alias: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   canary: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   cleanup: {
@@ -97,6 +91,8 @@ const TOPICS = {
     guide: 'snapshots-are-missing',
   },
   listen: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
+  // The check itself waits for an hour, because `--once` skips these delays.
+  lower_retain: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
   mass_deletion: {
     reportedBy: 'one node',
     resolvedBy: 'listing',

@@ -1,15 +1,17 @@
-// The catalog records `retain`, so that a typo or one misconfigured node cannot shorten the history.
+// The catalog records `retain`, so that there is time to notice a typo or a misconfigured node.
 
 import { describe, expect } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
+import { Bucket } from '../../support/catalog/bucket.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { STANDBY_RESPONSES } from '../../support/fixtures/vault-client-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 
-const { vault } = await sharedVault();
+const [{ vault }, s3] = await Promise.all([sharedVault(), sharedSeaweedfs({ checksSignatures: false })]);
 
 /** Takes three snapshots with `retain: 3`, two days and an hour ago. */
 async function createFixture() {
@@ -19,12 +21,17 @@ async function createFixture() {
   return { directory, host, names: await host.takeSnapshots(3) };
 }
 
-/** Creates a standby with `retain: 3` for the cluster whose snapshots are in this directory. */
-async function createStandby(directory: SnapshotDirectory) {
-  const [name] = await directory.snapshots();
-  const { cluster_id: id } = await directory.readRecord(`${name}.json`);
+/** Creates a leader that has taken three snapshots with `retain: 3` two hours ago, and a standby with that rule. */
+async function createNodes() {
+  const bucket = await Bucket.create(s3);
+  const settings = { ...bucket.settings(), retain: 3 };
+  const leader = await ProgramHost.create(vault, settings, 'vault-1');
+  leader.clock.offsetMs = -2 * HOUR_MS;
+  await leader.takeSnapshots(3);
+  const { cluster_id: id } = Object((await vault.request('GET', 'sys/health')).json);
   const { address: addr } = await startFakeLeader(STANDBY_RESPONSES);
-  return await ProgramHost.create(vault, { ...directory.settings(), retain: 3, addr, cluster: { id } });
+  const standby = await ProgramHost.create(vault, { ...settings, addr, cluster: { id } }, 'vault-2');
+  return { bucket, leader, standby };
 }
 
 describe.concurrent('"retain"', () => {
@@ -64,43 +71,46 @@ describe.concurrent('"retain"', () => {
     );
   });
 
-  itConcurrent('does not apply if it keeps less on one node, and another node contradicts it', async () => {
-    const { directory, host } = await createFixture();
-    const misconfigured = await ProgramHost.create(vault, { ...directory.settings(), retain: 1 }, 'vault-2');
-    misconfigured.clock.offsetMs = host.clock.offsetMs;
-    await misconfigured.takeSnapshot();
-    await host.takeSnapshot();
+  itConcurrent(
+    'does not apply if it keeps less on one node, and another node is the leader in between',
+    async () => {
+      const { directory, host } = await createFixture();
+      const misconfigured = await ProgramHost.create(
+        vault,
+        { ...directory.settings(), retain: 1 },
+        'vault-2',
+      );
+      misconfigured.clock.offsetMs = host.clock.offsetMs;
+      await misconfigured.takeSnapshot();
+      await host.takeSnapshot();
 
-    misconfigured.clock.offsetMs = 0;
-    await misconfigured.takeSnapshot();
+      misconfigured.clock.offsetMs = 0;
+      await misconfigured.takeSnapshot();
 
-    expect(await directory.snapshots()).toHaveLength(3);
-  });
+      expect(await directory.snapshots()).toHaveLength(3);
+    },
+  );
 
-  itConcurrent('does not apply if it keeps less on the leader, and a standby contradicts it', async () => {
-    const { directory, host } = await createFixture();
-    const standby = await createStandby(directory);
-    await host.configure({ retain: 1 });
-    await host.takeSnapshot();
+  itConcurrent('causes an alert from a standby if it keeps less on the leader', async () => {
+    const { bucket, leader, standby } = await createNodes();
+    await leader.configure({ retain: 1 });
+    await leader.takeSnapshot();
+    standby.clock.offsetMs = leader.clock.offsetMs;
+    await standby.run('--once');
+    expect(standby.alerts).toEqual([]);
 
-    expect((await standby.run('--once')).stderr).toContain('"event":"retain_differs"');
+    leader.clock.offsetMs = 0;
+    standby.clock.offsetMs = 0;
+    await leader.takeSnapshot();
+    const files = await bucket.files();
+    const { code, stderr } = await standby.run('--once');
 
-    host.clock.offsetMs = 0;
-    await host.takeSnapshot();
-    expect(await directory.snapshots()).toHaveLength(3);
-  });
-
-  itConcurrent('deletes nothing when a standby contradicts a rule that keeps less', async () => {
-    const { directory, host } = await createFixture();
-    // This pin has expired when the standby runs, so retention would delete the snapshot.
-    await host.run('snapshot', '--keep', '1d');
-    await host.configure({ retain: 1 });
-    await host.takeSnapshots(3);
-    const standby = await createStandby(directory);
-
-    expect((await standby.run('--once')).stderr).toContain('"event":"retain_differs"');
-
-    expect(await directory.snapshots()).toHaveLength(4);
+    expect(code).toBe(0);
+    expect(standby.alerts).toEqual(['lower_retain']);
+    expect(stderr).toContain('vault-1 keeps last 1, but vault-2 keeps last 3');
+    // The standby stores no catalog, and deletes nothing.
+    expect(await bucket.files()).toEqual(files);
+    expect(await bucket.snapshots()).toHaveLength(3);
   });
 });
 

@@ -27,6 +27,7 @@ export const CASES: Readonly<Record<Topic, FixCases>> = {
   drill: jobs.DRILL,
   drill_records: contents.DRILL_RECORDS,
   listen: node.LISTEN,
+  lower_retain: node.LOWER_RETAIN,
   mass_deletion: contents.MASS_DELETION,
   missing: contents.MISSING,
   notify: node.NOTIFY,

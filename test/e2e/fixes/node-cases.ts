@@ -74,8 +74,44 @@ async function createStandbyHost(fixture: Fixture) {
   const [standby] = await cluster.followers();
   const { host: leaderHost, bucket } = await createHostWithBucket(fixture, {}, leader);
   await leaderHost.takeSnapshot();
-  return { leader, bucket, host: await fixture.createHost(bucket.settings(), standby, 'vault-2') };
+  return {
+    leader,
+    leaderHost,
+    bucket,
+    host: await fixture.createHost(bucket.settings(), standby, 'vault-2'),
+  };
 }
+
+/** Lowers `retain` on the leader, and starts the daemon of a standby that still keeps everything. */
+async function lowerRetainOnLeader(fixture: Fixture) {
+  const { leaderHost, host } = await createStandbyHost(fixture);
+  await leaderHost.configure({ retain: 1 });
+  await leaderHost.takeSnapshot();
+  await fixture.start(host);
+  return { leaderHost, host, message: 'vault-1 keeps last 1, but vault-2 keeps everything' };
+}
+
+export const LOWER_RETAIN: FixCases = [
+  {
+    name: 'about a lower "retain" that has not reached a standby',
+    async cause(fixture) {
+      const { host, message } = await lowerRetainOnLeader(fixture);
+      const steps = { 'set the same "retain"': () => host.configure({ retain: 1 }) };
+      return { message, steps, skips: ['vault-snapshotd snapshot'] };
+    },
+  },
+  {
+    name: 'about a typo in "retain" on the leader',
+    async cause(fixture) {
+      const { leaderHost, message } = await lowerRetainOnLeader(fixture);
+      const steps = {
+        'set the same "retain"': () => leaderHost.configure({ retain: 0 }),
+        'vault-snapshotd snapshot': () => leaderHost.run('snapshot'),
+      };
+      return { message, steps };
+    },
+  },
+];
 
 export const ACCESS: FixCases = [
   {

@@ -57,6 +57,10 @@ it('loses no snapshot to a misconfigured node, or to a typo in "retain" that is 
   expect(await simulate({ life: 'faulty', days: 0.55, seed: 1, events })).toEqual([]);
 });
 
+it('alerts on the standbys about a lower "retain" on the leader, until it is corrected', async () => {
+  expect(await simulate({ life: 'faulty', days: 0.55, seed: 4, events: ['2.5 lower 0 360'] })).toEqual([]);
+});
+
 it('reports the mass deletions around restores that are refused, applied and killed', async () => {
   const events = [
     '4.5 restore 1 refused wiped-before',

@@ -324,7 +324,6 @@ it.each<[string, ClusterState, number, string]>([
 
 const FAILED_AT_S3 = exampleJob({ errors: { s3: ACCESS_DENIED } });
 const CHANGES_FAIL = { ...HEALTHY, jobs: { changes: FAILED_AT_S3 } };
-const RETAIN_CHECK_FAILS = { ...STANDBY, jobs: { retain_check: FAILED_AT_S3 } };
 const SPOOL = { free_bytes: 1, measured_at: ago(0) };
 const withS3 = (changes: Partial<DestinationState>) => ({
   destinations: [exampleDestination('s3', changes)],
@@ -341,13 +340,6 @@ it.each<
   ]
 >([
   ['s3 verification', 'an outage', CHANGES_FAIL, { ...S3_UNREADABLE, jobs: CHANGES_FAIL.jobs }, {}],
-  [
-    's3 access',
-    'an outage',
-    RETAIN_CHECK_FAILS,
-    { ...RETAIN_CHECK_FAILS, ...withS3({ reachable_since: ago(0) }) },
-    STANDBY,
-  ],
   [
     'access',
     'an election',

@@ -48,7 +48,7 @@ const CODES: Readonly<Record<string, string>> = {
 };
 
 /** These topics are problems of one host, not of the cluster. */
-const NODE_TOPICS = ['vault', 'clock', 'configuration', 'access'];
+const NODE_TOPICS = ['vault', 'clock', 'configuration', 'access', 'lower_retain'];
 
 /** How soon an alert must be resolved after its problem is solved, by topic. The default is an hour. */
 const RESOLVE_WITHIN_MS: Readonly<Record<string, number>> = {
@@ -215,8 +215,9 @@ export class Alerts {
     return Date.now() - this.#resolvedForAllMs <= STEP_MS;
   }
 
-  /** Checks that the open alerts are updated, repeated and resolved in time. */
+  /** Checks that the open alerts are updated, repeated and resolved in time, and that no standby is silent. */
   check(): void {
+    this.#checkLowerRetain();
     for (const host of this.#cluster.hosts)
       for (const alert of this.#openOf(host).values()) {
         if (alert.firedMs <= host.stateLostMs) continue;
@@ -237,6 +238,16 @@ export class Alerts {
           this.#cluster.violate(
             `${host.name} has not resolved an alert whose problem was solved at ${hoursAt(alert.lastMs)}: ${alert.message}`,
           );
+      }
+  }
+
+  /** Checks that each standby reports a lower `retain`. In ordinary life, all nodes have the same rule. */
+  #checkLowerRetain(): void {
+    for (const host of this.#cluster.hosts)
+      for (const { name } of host.settings.buckets) {
+        const isReported = this.#openOf(host).has(`lower_retain ${name}`);
+        if (!isReported && this.#mustReportLowerRetain(host, name, HOUR_MS))
+          this.#cluster.violate(`${name}: ${host.name} sends no alert about a lower "retain"`);
       }
   }
 
@@ -334,6 +345,9 @@ export class Alerts {
       case 'access':
         // Only a successful listing ends this alert.
         return faults.includes('refuses') || (hasOutage && acceptsDoubt);
+      case 'lower_retain':
+        if (!acceptsDoubt) return this.#mustReportLowerRetain(host, alert.destination, -windowMs);
+        return hasOutage || isUnreadable || this.#mayReportLowerRetain(host, alert.destination, windowMs);
       case 'verification':
         return hasOutage || isUnreadable;
       case 'retention':
@@ -351,6 +365,26 @@ export class Alerts {
       default:
         return false;
     }
+  }
+
+  /** Whether a standby might have seen a `retain` in the catalog that keeps less than its own. */
+  #mayReportLowerRetain(host: SimulatedHost, destination: string, windowMs: number): boolean {
+    if (this.#isWaitingForVault(host, windowMs)) return true;
+    const { leader, leaderHost } = this.#cluster;
+    const wasStandby = host !== leaderHost || Date.now() - leader.sinceMs < windowMs;
+    if (!wasStandby || host.isWatcher || destination === 'disk') return false;
+    const history = this.#cluster.retainHistoryAt(host, destination);
+    const unseenMs = this.#unseenMs(host, host.subjectOf(destination), windowMs);
+    return host.possibleSettings.some((own) => history.hasUsedLowerRule(own, Math.max(windowMs, unseenMs)));
+  }
+
+  /** Whether a standby has certainly seen a lower `retain` that has waited for an hour, for at least `ms`. */
+  #mustReportLowerRetain(host: SimulatedHost, destination: string, ms: number): boolean {
+    const isStandby = host !== this.#cluster.leaderHost && !host.isWatcher;
+    if (!isStandby || !host.hasRunUndisturbed(HOUR_MS + ms, destination)) return false;
+    const sinceMs =
+      this.#cluster.retainHistoryAt(host, destination).lowerRuleWaitsSinceMs(host.settings) ?? 0;
+    return sinceMs > host.configuredMs && Date.now() - sinceMs > HOUR_MS + ms;
   }
 
   #isVaultUnavailable(host: SimulatedHost, windowMs: number): boolean {

@@ -110,8 +110,8 @@ export class Rules implements Observer {
       views.every((view) => keptBy(settings, destination, view).has(name));
     if (host.possibleSettings.every(isKeptBy))
       this.#cluster.violate(`${subject}: ${host.name} deletes ${name}, which "retain" keeps`);
-    // "A typo, a clone or one misconfigured node can't shorten your history." The exception is a daemon that
-    // is not allowed to read the catalog.
+    // "A `retain` that keeps less takes two days to apply." The exception is a daemon that is not
+    // allowed to read the catalog.
     const history = this.#cluster.retainHistoryAt(host, destination);
     const canRead = !this.#cluster.faultsWithin(HOUR_MS, subject).includes('unreadable');
     if (canRead && host.possibleSettings.every((own) => history.mustObey(own).some(isKeptBy)))

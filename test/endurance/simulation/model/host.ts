@@ -87,6 +87,11 @@ export class SimulatedHost {
     return this.#reloaded?.atMs === Date.now() ? [this.#reloaded.from, this.settings] : [this.settings];
   }
 
+  /** When the daemon last read its configuration. */
+  get configuredMs(): number {
+    return Math.max(this.startedMs, this.#reloaded?.atMs ?? 0);
+  }
+
   /** How far the host's clock is ahead. */
   get aheadMs(): number {
     // A clone has the same schedule, but never starts in the same millisecond.

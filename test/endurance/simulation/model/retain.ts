@@ -52,6 +52,30 @@ export class RetainHistory {
     return [own, ...this.#rulesSince(({ appliedMs }) => appliedMs <= Date.now() - ms, own)];
   }
 
+  /** Whether retention has used a rule during the last `ms` that can delete a snapshot that `own` keeps. */
+  hasUsedLowerRule(own: SimulationSettings, ms: number): boolean {
+    const endOf = (index: number) => this.#periods[index + 1]?.fromMs ?? Number.POSITIVE_INFINITY;
+    return this.#periods.some(
+      ({ settings }, index) => endOf(index) >= Date.now() - ms && this.#keepsLess(settings, own),
+    );
+  }
+
+  /** Returns since when a rule has been waiting that keeps less than both its predecessor and `own`. */
+  lowerRuleWaitsSinceMs(own: SimulationSettings): number | undefined {
+    const [previous, current] = [this.#periods.at(-2), this.#periods.at(-1)];
+    if (!previous || !current || current.mightApply) return undefined;
+    const isLower = [previous.settings, own].every((other) => this.#keepsLess(current.settings, other));
+    return isLower ? current.fromMs : undefined;
+  }
+
+  #keepsLess(settings: SimulationSettings, other: SimulationSettings): boolean {
+    const [rule, otherRule] = [retainAt(settings, this.#destination), retainAt(other, this.#destination)];
+    if (rule === 'everything' || otherRule === 'everything') return rule !== 'everything';
+    if ('withinHours' in rule)
+      return !('withinHours' in otherRule) || rule.withinHours < otherRule.withinHours;
+    return 'withinHours' in otherRule || rule.last < otherRule.last || rule.daily < otherRule.daily;
+  }
+
   /** Returns the last rule that has replaced its predecessors, and all later ones. */
   #rulesSince(
     hasApplied: (period: Period) => boolean,

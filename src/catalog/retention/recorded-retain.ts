@@ -37,7 +37,7 @@ export const LowerRetainSchema = v.object({
 });
 export type LowerRetain = Parsed<typeof LowerRetainSchema>;
 
-const WAITING_PERIOD_MS = 2 * DAY_MS;
+export const WAITING_PERIOD_MS = 2 * DAY_MS;
 
 interface RecordedRetain {
   readonly retain: RetentionPolicy | null;

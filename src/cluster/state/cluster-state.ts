@@ -100,6 +100,10 @@ const DestinationStateSchema = v.object({
   is_outdated: v.optional(v.boolean()),
   /** Since when this process has been able to list the destination without interruption. */
   reachable_since: v.optional(DateString),
+  /** When this node last noticed a change of its own `retain`. */
+  retain_changed_at: v.optional(DateString),
+  /** Since when another node has used a lower `retain`. See `../lower-retain.ts`. */
+  lower_retain_since: v.optional(DateString),
   /** Whether the listing stopped early, so that there are older snapshots than those in `snapshots`. */
   has_more: v.optional(v.boolean()),
   /** The latest good snapshot, from which the schedule continues. */

@@ -12,6 +12,7 @@ import type { Cluster, Destination, ListingResult } from '../cluster.ts';
 import { tickAfter, withDueTimes } from '../due.ts';
 import { logIfBug } from '../jobs/job.ts';
 import { logSkippedRun } from '../jobs/run-log.ts';
+import { trackRetain } from '../lower-retain.ts';
 import { refreshDisks } from '../space/refresh-disks.ts';
 import { findWrongClusterError } from '../wrong-cluster.ts';
 import {
@@ -206,7 +207,7 @@ async function refreshDestination(
     ...(existing ?? { ...EMPTY_VIEW, since: nowTime, due_at: nowTime, overdue_at: nowTime }),
     name,
     kind: definition.kind,
-    retain: destination.retain,
+    ...trackRetain(existing, destination.retain, nowTime),
     location: locateFolder(destination),
     is_per_node: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
   };

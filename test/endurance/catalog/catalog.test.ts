@@ -1192,7 +1192,7 @@ describe('a clone', () => {
       {},
       NEVER_ABORTED,
     );
-    const reasons = ['from before a break in the history'];
+    const reasons = [expect.stringMatching(/^from before a break in the history, kept until 2026-03-03T13:31/)];
     expect(plan.keep.slice(-2)).toEqual(original.toReversed().map((name) => ({ name, reasons })));
 
     for (let turn = 0; turn < 3; turn++) {

@@ -3,7 +3,6 @@
 
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { NEVER_RUN } from '../../../src/cluster/state/cluster-state.ts';
 import { SavedFile } from '../../../src/cluster/state/saved-file.ts';
@@ -12,9 +11,9 @@ import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import { logTarget, Notifier } from '../../../src/monitoring/alerts/notifier.ts';
 import { describeExtraRetention } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems } from '../../../src/monitoring/problems/problems.ts';
+import { renderManifest } from '../../../src/snapshot/manifest.ts';
 import { catalogName } from '../../../src/snapshot/name.ts';
 import { Signatures } from '../../../src/snapshot/signature.ts';
-import { recordKey, storeSigned } from '../../../src/storage/snapshots/signed-files.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
@@ -195,18 +194,14 @@ it("ignores the catalog on a standby's own disk, which stays as it was when that
 it('restarts the wait of a rule that a standby has contradicted in a signed catalog of version 2.2.0', async () => {
   const { clock, storage, leader, standby, run, lowerOnLeader, sent } = await createNodes();
   await lowerOnLeader();
-  const folder = leader.cluster.destinations[0]!;
+  const { signatures } = leader.cluster.destinations[0]!;
   const catalog = leader.state.destinations[0]!.catalog!;
   const revision = catalog.revision + 1;
   const lower_retain = { ...catalog.lower_retain, applies_at: null, contradicted_by: 'vault-2' };
   const fields = { record: 'catalog', ...catalog, revision, lower_retain };
-  await storeSigned(
-    folder,
-    'catalog',
-    { key: recordKey(folder, catalogName(revision)) },
-    fields,
-    NEVER_ABORTED,
-  );
+  const previous = storage.objects.get(`snaps/manifests/${catalogName(catalog.revision)}`)!;
+  const bytes = renderManifest(await signatures!.sign('catalog', fields));
+  storage.objects.set(`snaps/manifests/${catalogName(revision)}`, { ...previous, bytes });
 
   await run(30 * MINUTE_MS);
   expect(describeExtraRetention(standby.state, clock.now())).toEqual([

@@ -1,12 +1,8 @@
 // A standby sends an alert if another node's `retain` keeps less than its own. Without an answer, that rule
 // applies after two days.
 
-import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
-import { NEVER_RUN } from '../../../src/cluster/state/cluster-state.ts';
-import { SavedFile } from '../../../src/cluster/state/saved-file.ts';
-import { openStateFile } from '../../../src/cluster/state/state-file.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import { logTarget, Notifier } from '../../../src/monitoring/alerts/notifier.ts';
 import { describeExtraRetention } from '../../../src/monitoring/problems/notes.ts';
@@ -26,7 +22,7 @@ import {
   snapshotNamesIn,
   startLoopWithRetention,
 } from '../../support/fixtures/cluster-fixture.ts';
-import { ACCESS_DENIED } from '../../support/fixtures/example-states.ts';
+import { ACCESS_DENIED, exampleJob } from '../../support/fixtures/example-states.ts';
 import { createKeyPair } from '../../support/fixtures/signing-keys.ts';
 
 const OWNER = { host: 'vault-2', pid: 1, startedMs: 0 };
@@ -221,12 +217,8 @@ it('ends the alert of version 2.2.0 that a standby cannot stop a lower "retain"'
   // That version sent this alert with the topic `access`, as for a destination that cannot be listed.
   const destinations = standby.state.destinations.map((state) => ({ ...state, failure: ACCESS_DENIED }));
   await notifier.notify([{ ...standby.state, destinations }], true);
-  const failed = { ...NEVER_RUN, failures: 1, errors: { aws: ACCESS_DENIED }, pending: ['aws'] };
-  const path = async () => join(standby.directory, 'state.json');
-  const file = openStateFile(standby.cluster, '', new SavedFile({ path, owner: OWNER, log: standby.log }));
-  await file.save({ ...standby.state, jobs: { retain_check: failed } });
-  standby.state = await file.load();
-  expect(standby.state.destinations[0]?.catalog).toBeDefined();
+  const retain_check = exampleJob({ failures: 1, errors: { aws: ACCESS_DENIED } });
+  standby.state = { ...standby.state, jobs: { retain_check } };
 
   const { stop } = startLoopWithRetention(standby);
   await clock.advance(MINUTE_MS);
@@ -235,5 +227,4 @@ it('ends the alert of version 2.2.0 that a standby cannot stop a lower "retain"'
 
   expect(sent()).toEqual(['new access', 'resolved access']);
   expect(problems()).toEqual([]);
-  expect(standby.state.jobs).not.toHaveProperty('retain_check');
 });

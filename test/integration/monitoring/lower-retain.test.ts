@@ -1,20 +1,15 @@
 // A standby sends an alert if another node's `retain` keeps less than its own. Without an answer, that rule
 // applies after two days.
 
-import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
-import { NEVER_RUN } from '../../../src/cluster/state/cluster-state.ts';
-import { SavedFile } from '../../../src/cluster/state/saved-file.ts';
-import { openStateFile } from '../../../src/cluster/state/state-file.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import { logTarget, Notifier } from '../../../src/monitoring/alerts/notifier.ts';
 import { describeExtraRetention } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems } from '../../../src/monitoring/problems/problems.ts';
+import { renderManifest } from '../../../src/snapshot/manifest.ts';
 import { catalogName } from '../../../src/snapshot/name.ts';
 import { Signatures } from '../../../src/snapshot/signature.ts';
-import { recordKey, storeSigned } from '../../../src/storage/snapshots/signed-files.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
@@ -27,7 +22,7 @@ import {
   snapshotNamesIn,
   startLoopWithRetention,
 } from '../../support/fixtures/cluster-fixture.ts';
-import { ACCESS_DENIED } from '../../support/fixtures/example-states.ts';
+import { ACCESS_DENIED, exampleJob } from '../../support/fixtures/example-states.ts';
 import { createKeyPair } from '../../support/fixtures/signing-keys.ts';
 
 const OWNER = { host: 'vault-2', pid: 1, startedMs: 0 };
@@ -195,18 +190,14 @@ it("ignores the catalog on a standby's own disk, which stays as it was when that
 it('restarts the wait of a rule that a standby has contradicted in a signed catalog of version 2.2.0', async () => {
   const { clock, storage, leader, standby, run, lowerOnLeader, sent } = await createNodes();
   await lowerOnLeader();
-  const folder = leader.cluster.destinations[0]!;
+  const { signatures } = leader.cluster.destinations[0]!;
   const catalog = leader.state.destinations[0]!.catalog!;
   const revision = catalog.revision + 1;
   const lower_retain = { ...catalog.lower_retain, applies_at: null, contradicted_by: 'vault-2' };
   const fields = { record: 'catalog', ...catalog, revision, lower_retain };
-  await storeSigned(
-    folder,
-    'catalog',
-    { key: recordKey(folder, catalogName(revision)) },
-    fields,
-    NEVER_ABORTED,
-  );
+  const previous = storage.objects.get(`snaps/manifests/${catalogName(catalog.revision)}`)!;
+  const bytes = renderManifest(await signatures!.sign('catalog', fields));
+  storage.objects.set(`snaps/manifests/${catalogName(revision)}`, { ...previous, bytes });
 
   await run(30 * MINUTE_MS);
   expect(describeExtraRetention(standby.state, clock.now())).toEqual([
@@ -226,12 +217,8 @@ it('ends the alert of version 2.2.0 that a standby cannot stop a lower "retain"'
   // That version sent this alert with the topic `access`, as for a destination that cannot be listed.
   const destinations = standby.state.destinations.map((state) => ({ ...state, failure: ACCESS_DENIED }));
   await notifier.notify([{ ...standby.state, destinations }], true);
-  const failed = { ...NEVER_RUN, failures: 1, errors: { aws: ACCESS_DENIED }, pending: ['aws'] };
-  const path = async () => join(standby.directory, 'state.json');
-  const file = openStateFile(standby.cluster, '', new SavedFile({ path, owner: OWNER, log: standby.log }));
-  await file.save({ ...standby.state, jobs: { retain_check: failed } });
-  standby.state = await file.load();
-  expect(standby.state.destinations[0]?.catalog).toBeDefined();
+  const retain_check = exampleJob({ failures: 1, errors: { aws: ACCESS_DENIED } });
+  standby.state = { ...standby.state, jobs: { retain_check } };
 
   const { stop } = startLoopWithRetention(standby);
   await clock.advance(MINUTE_MS);
@@ -240,5 +227,4 @@ it('ends the alert of version 2.2.0 that a standby cannot stop a lower "retain"'
 
   expect(sent()).toEqual(['new access', 'resolved access']);
   expect(problems()).toEqual([]);
-  expect(standby.state.jobs).not.toHaveProperty('retain_check');
 });

@@ -29,6 +29,8 @@ export const MassDeletionSchema = v.object({
   after: Count,
   /** What `before` and `after` count. Null means storage entries. */
   unit: orNull(v.picklist(['secrets', 'entries'])),
+  /** Whether the engine is known to have been disabled. */
+  is_disabled: v.optional(v.boolean()),
   /** When the daemon found the deletion. */
   found_at: v.optional(Timestamp),
 });
@@ -138,7 +140,10 @@ function compareData(engine: Engine, earlier: Counts, current: Counts): MassDele
   if (isSmall && !isDisabled) return undefined;
 
   const unit = type === 'kv-v1' || type === 'kv-v2' ? 'secrets' : 'entries';
-  return { name: earlier.name, ...labelOf(engine, earlier), before, after, unit };
+  const deletion = { name: earlier.name, ...labelOf(engine, earlier), before, after, unit } as const;
+  // Without any paths in the current manifest, an empty engine only seems to be unmounted.
+  const isCertain = hasLostBookkeeping || Object.keys(current.mounts).length > 0;
+  return isDisabled && isCertain ? { ...deletion, is_disabled: true } : deletion;
 }
 
 /**
@@ -184,7 +189,11 @@ export function describeMassDeletions(deletions: readonly MassDeletion[]): reado
     const before = Math.max(...described.map((deletion) => deletion.before));
     const lost = before - Math.min(...described.map((deletion) => deletion.after));
     const total = inSecrets.length > 0 ? formatCount(before, 'secret') : countEntries(before);
-    descriptions.push({ lost, text: `${mount} lost ${lost} of ${total}` });
+    const wasDisabled = deletionsOfMount.some(({ is_disabled }) => is_disabled);
+    const text = wasDisabled
+      ? `${mount} was disabled and lost ${total}`
+      : `${mount} lost ${lost} of ${total}`;
+    descriptions.push({ lost, text });
   }
   return descriptions.sort((a, b) => b.lost - a.lost).map(({ text }) => text);
 }

@@ -126,11 +126,15 @@ export function applyListing(
   const drills = [destination, { last_drill: listing.lastDrill }].filter(
     ({ last_drill }) => last_drill && last_drill.at <= toTime(now.getTime() + MAX_CLOCK_SKEW_MS),
   );
+  const wasMissing = new Set(destination.missing);
+  const hasNewLoss = missing.some((name) => takenAt(name) && !wasMissing.has(name));
   const listed = {
     ...destination,
     listed_at,
     snapshots,
     missing,
+    last_loss_after: hasNewLoss ? (destination.listed_at ?? listed_at) : destination.last_loss_after,
+    unrelated_catalog: listing.unrelatedCatalog ?? destination.unrelated_catalog,
     has_more: listing.truncatedBefore !== undefined,
     // With a static name, each run overwrites the only snapshot, which briefly has no valid manifest. Keep
     // the previous value of `last` during that moment.

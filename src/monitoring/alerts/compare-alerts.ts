@@ -10,6 +10,7 @@ import { DateString, type Parsed } from '../../base/schema.ts';
 import { DAY_MS } from '../../base/units.ts';
 import type { ClusterState, DestinationState, JobState } from '../../cluster/state/cluster-state.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
+import { findSeriousLosses } from '../problems/destination-problems.ts';
 import { visibleDestinations } from '../problems/reporter.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 import { type ClusterAlerts, localKeyOf } from './cluster-alerts.ts';
@@ -30,6 +31,8 @@ export const OpenAlertSchema = v.object({
   reported_failing: v.boolean(),
   /** When the problem that was last sent began. It can be later than `alert.since`, which never changes. */
   reported_since: DateString,
+  /** For the topic `missing`, the files that were missing when the alert was last sent, and still are. */
+  reported_missing: v.optional(v.array(v.string())),
   /** Whether the last delivery has failed, so that the alert might or might not be open at the target. */
   is_uncertain: v.optional(v.literal(true)),
 });
@@ -70,10 +73,17 @@ export function compareAlerts(
   }
 
   const firing: Notice[] = [];
-  for (const current of clusters.flatMap(({ toSend }) => toSend)) {
+  const alerts = clusters.flatMap(({ toSend, state }) => toSend.map((current) => ({ current, state })));
+  for (const { current, state } of alerts) {
     const previous = stillOpen.get(localKeyOf(current));
-    const kind = chooseNoticeKind(current, previous, now);
-    if (kind === 'unchanged') continue;
+    const losses = compareLosses(current, previous, state);
+    const kind = chooseNoticeKind(current, previous, losses, now);
+    if (kind === 'unchanged') {
+      // Forget the snapshots that are back, so that losing them again is news.
+      if (previous && losses)
+        stillOpen.set(localKeyOf(current), { ...previous, reported_missing: losses.reported });
+      continue;
+    }
 
     // Receivers recognize an alert by these fields. So an open alert keeps the values that were sent first,
     // even if a node or the cluster is renamed.
@@ -93,6 +103,7 @@ export function compareAlerts(
       reported: { ...updated?.reported, [alert.code]: highestCount },
       reported_failing: alert.level === 'failing' || (updated?.reported_failing ?? false),
       reported_since: current.since,
+      reported_missing: losses?.all,
     });
   }
 
@@ -208,6 +219,33 @@ function hasUsedKeys({ role, jobs, leads_since = '' }: ClusterState): boolean {
   return Object.values(jobs.snapshot?.last_success ?? {}).some((startedAt) => startedAt >= leads_since);
 }
 
+/** The files that are missing at a destination, compared with what a target has received. */
+interface Losses {
+  readonly all: readonly string[];
+  readonly reported: readonly string[];
+  readonly hasUnreportedSeriousLoss: boolean;
+}
+
+/**
+ * Returns undefined unless the alert is about missing snapshots. It compares names, because the count can stay
+ * the same if retention drops one missing snapshot while another goes missing.
+ */
+function compareLosses(
+  alert: Alert,
+  previous: OpenAlert | undefined,
+  state: ClusterState,
+): Losses | undefined {
+  const destination = state.destinations.find(({ name }) => name === alert.destination);
+  if (alert.topic !== 'missing' || !destination) return undefined;
+  const reported = new Set(previous?.reported_missing);
+  const serious = findSeriousLosses(destination, new Date(state.at));
+  return {
+    all: destination.missing,
+    reported: destination.missing.filter((name) => reported.has(name)),
+    hasUnreportedSeriousLoss: serious.some((name) => !reported.has(name)),
+  };
+}
+
 /**
  * Decides whether a firing alert has to be sent, and as what. An update is only sent for something that was
  * not reported since the last reminder: another error code, a higher count, a later loss, or the level
@@ -216,6 +254,7 @@ function hasUsedKeys({ role, jobs, leads_since = '' }: ClusterState): boolean {
 function chooseNoticeKind(
   current: Alert,
   previous: OpenAlert | undefined,
+  losses: Losses | undefined,
   now: Date,
 ): Exclude<Notice['kind'], 'resolved'> | 'unchanged' {
   const { code, level } = current;
@@ -223,14 +262,14 @@ function chooseNoticeKind(
   // The difference is negative if the clock was set back.
   if (Math.abs(now.getTime() - Date.parse(previous.reminded_at)) >= DAY_MS) return 'reminder';
   if (level === 'failing' && !previous.reported_failing) return 'update';
-  if (isLaterLoss(current, previous)) return 'update';
+  if (losses?.hasUnreportedSeriousLoss || isLaterLoss(current, previous)) return 'update';
   const reportedCount = previous.reported[code];
   return reportedCount === undefined || hasGrown(current, reportedCount) ? 'update' : 'unchanged';
 }
 
 /**
- * Whether the count has grown enough for an update. The number of missing snapshots has to double, because an
- * undeclared lifecycle rule raises it with every snapshot that it deletes.
+ * Whether the count has grown enough for an update. Without a serious loss, the number of missing snapshots has
+ * to double, because an undeclared lifecycle rule raises it with every snapshot that it deletes.
  */
 function hasGrown({ topic, count = 0 }: Alert, reportedCount: number): boolean {
   return count > reportedCount && (topic !== 'missing' || count >= 2 * reportedCount);

@@ -25,7 +25,7 @@ export type Alert = Parsed<typeof AlertSchema>;
 /** What a receiver gets about an alert. */
 export interface Notice extends Alert {
   /**
-   * An `update` has another cause or a higher count than before, or its level has risen to `failing`. A
+   * An `update` has another cause, a higher count or another loss than before, or its level has risen to `failing`. A
    * `reminder` is sent daily until the alert is resolved.
    */
   readonly kind: 'new' | 'update' | 'reminder' | 'resolved';
@@ -102,7 +102,7 @@ export function renderAlertText({ node, firing, resolved }: AlertMessage): {
     .map((group) => [titleOf(group), ...detailLinesOf(group)].join('\n'));
   if (omittedCount > 0)
     paragraphs.push(`${formatCount(omittedCount, 'more alert')}: run "vault-snapshotd status"`);
-  const remainder = formatRemainder(groups.length - 1);
+  const remainder = formatRemainder(groups.length - 1, 'alert');
   const subject = `${toOneLine(titleOf(groups[0]!), MAX_SUBJECT_LENGTH - remainder.length)}${remainder}`;
   return { subject, text: `${[...paragraphs, `-- \nvault-snapshotd on ${node}`].join('\n\n')}\n` };
 }

@@ -22,7 +22,7 @@ import {
   toFailure,
 } from '../../cluster/state/cluster-state.ts';
 import { toSnapshotError } from '../../errors.ts';
-import { sentenceOf } from '../problems/problem.ts';
+import { countsAsFailure, sentenceOf } from '../problems/problem.ts';
 import { reportsForCluster } from '../problems/reporter.ts';
 import { AlertFile, type AlertFileDeps, type OpenAlerts } from './alert-file.ts';
 import { type ClusterAlerts, findAlerts, localKeyOf } from './cluster-alerts.ts';
@@ -62,7 +62,7 @@ export interface AlertTarget extends Receiver<AlertMessage> {
 export interface Ping {
   /** When the run ended. */
   readonly at: Time;
-  /** The problems with the level `failing`, as text. It is empty if the run counts as a success. */
+  /** The problems that count as failures, as text. It is empty if the run counts as a success. */
   readonly problems: string;
 }
 
@@ -310,7 +310,7 @@ function makePing({ state, all }: ClusterAlerts, now: Date): Ping | undefined {
   if (endedAt === undefined || state.at < endedAt) return undefined;
   if (!reportsForCluster(state, now)) return undefined;
 
-  const failing = all.filter(({ level }) => level === 'failing');
+  const failing = all.filter(countsAsFailure);
   // If the process of a run was killed, the run has failed, but no problem describes that. A ping without
   // problems would report a success, so no ping is sent.
   if (failures > 0 && failing.length === 0) return undefined;

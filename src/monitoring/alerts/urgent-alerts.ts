@@ -25,6 +25,8 @@ interface Finding {
   /** A refresh that still finds it at this monotonic time makes its alert urgent. */
   readonly urgentAtMs: number;
   readonly isUrgent: boolean;
+  /** The names of the missing files, as one string. If they change, an open alert might need an update. */
+  readonly missing: string | undefined;
 }
 
 export class UrgentAlerts {
@@ -35,7 +37,7 @@ export class UrgentAlerts {
     return this.#findings.get(alert.key)?.get(localKeyOf(alert))?.isUrgent ?? false;
   }
 
-  /** Records the state of a cluster after a refresh. Returns whether another alert has become urgent. */
+  /** Records the state of a cluster after a refresh. Returns whether an urgent alert is new or has changed. */
   update(state: ClusterState, intervalMs: number, monotonicMs: number): boolean {
     const previous = this.#findings.get(state.key);
     this.#findings.delete(state.key);
@@ -52,10 +54,18 @@ export class UrgentAlerts {
       const intervals = followsOutage ? 1 : 1 / 3;
       const waitMs = intervals * Math.max(intervalMs, MIN_INTERVAL_MS);
       const urgentAtMs = previous?.get(localKeyOf(alert))?.urgentAtMs ?? monotonicMs + waitMs;
-      findings.set(localKeyOf(alert), { urgentAtMs, isUrgent: isToSend && monotonicMs >= urgentAtMs });
+      const missing = state.destinations.find(({ name }) => name === alert.destination)?.missing.join();
+      findings.set(localKeyOf(alert), {
+        urgentAtMs,
+        isUrgent: isToSend && monotonicMs >= urgentAtMs,
+        missing,
+      });
     }
     this.#findings.set(state.key, findings);
-    return [...findings].some(([key, { isUrgent }]) => isUrgent && !previous?.get(key)?.isUrgent);
+    return [...findings].some(([key, { isUrgent, missing }]) => {
+      const before = previous?.get(key);
+      return isUrgent && (!before?.isUrgent || before.missing !== missing);
+    });
   }
 }
 

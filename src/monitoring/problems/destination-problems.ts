@@ -3,6 +3,7 @@
 
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
 import { describeSign, hasTooManyBreaks } from '../../catalog/breaks.ts';
+import { findExemptFromExpiry } from '../../catalog/catalog.ts';
 import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
 import { selectRepeatedDeletions } from '../../catalog/mass-deletion/incidents.ts';
 import { findingsOf } from '../../catalog/memory.ts';
@@ -61,10 +62,12 @@ function* checkMissing(destination: DestinationState, state: ClusterState): Gene
   );
   const [latest] = snapshots;
   if (latest) {
-    const fact = `${sayMissing(snapshots, 'snapshot')}, latest from ${formatTime(new Date(timeOfFile(latest)))}`;
+    const time = formatTime(new Date(timeOfFile(latest)));
+    const fact = `${sayMissing(snapshots, 'snapshot')}, ${snapshots.length === 1 ? 'taken at' : 'latest from'} ${time}`;
     const advice = addOtherCauses(adviseForMissing(snapshots, destination, state), destination, state);
     const cause = { code: 'snapshot_missing', fact, advice, since } as const;
-    yield draftProblem('missing', cause, { destination: name, level: 'failing', count: snapshots.length });
+    const level = findSeriousLosses(destination, new Date(state.at)).length > 0 ? 'failing' : 'attention';
+    yield draftProblem('missing', cause, { destination: name, level, count: snapshots.length });
   }
   if (drills.length > 0) {
     // If a signing key is configured, a drill record that someone has replaced also counts as missing. So the
@@ -73,6 +76,26 @@ function* checkMissing(destination: DestinationState, state: ClusterState): Gene
     const advice = addOtherCauses(FIND_WRITER, destination, state);
     yield draftProblem('drill_records', { code: 'suspicious', fact, advice, since }, { destination: name });
   }
+}
+
+/**
+ * Returns the names of the missing snapshots, except for those that are merely the oldest ones: they have no
+ * pin, no older snapshot is left, and a newer one has survived their loss. A lifecycle rule deletes
+ * the oldest snapshot again and again, which deserves a warning, but not an alert each time.
+ */
+export function findSeriousLosses(destination: DestinationState, now: Date): readonly string[] {
+  const { snapshots, missing, catalog, last_loss_after, missing_since = now.toISOString() } = destination;
+  const missingSnapshots = missing.filter((name) => !isDrillRecord(name));
+  // A snapshot from after the loss is no survivor. Otherwise, an emptied destination would seem to lack only
+  // its oldest snapshots as soon as the leader has stored a new one.
+  const survivorTimesMs = snapshots
+    .filter(({ state, taken_at }) => state === 'verified' && taken_at <= (last_loss_after ?? missing_since))
+    .map(({ taken_at }) => Date.parse(taken_at));
+  if (survivorTimesMs.length === 0) return missingSnapshots;
+
+  const oldestSurvivorMs = survivorTimesMs.reduce((a, b) => Math.min(a, b));
+  const pinned = findExemptFromExpiry(catalog, now);
+  return missingSnapshots.filter((name) => timeOfFile(name) >= oldestSurvivorMs || pinned.has(name));
 }
 
 function sayMissing({ length }: readonly unknown[], noun: string): string {

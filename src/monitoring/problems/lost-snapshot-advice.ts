@@ -9,6 +9,7 @@ import { takenAt } from '../../snapshot/name.ts';
 import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { findDriver } from '../../storage/drivers/drivers.ts';
 import { addReload } from './fix.ts';
+import { hasUnrelatedCatalog } from './reporter.ts';
 
 export function adviseForMissing(
   missing: readonly string[],
@@ -138,7 +139,10 @@ export function acceptCommand(
   const { node, destinations } = state;
   const needsFlag = affected.length === 1 && destinations.length > 1;
   const destination = needsFlag ? ` --destination ${toShellWord(affected[0]!.name)}` : '';
-  const where = affected.some(({ is_per_node }) => is_per_node) ? ` on ${node}` : '';
+  const isOnlyKnownHere = (candidate: DestinationState) =>
+    candidate.is_per_node ||
+    (what === 'missing' && state.role === 'standby' && hasUnrelatedCatalog(candidate));
+  const where = affected.some(isOnlyKnownHere) ? ` on ${node}` : '';
   return advise`${cli(`accept ${what}${destination}`)}${where}`;
 }
 

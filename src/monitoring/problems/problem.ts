@@ -1,5 +1,6 @@
 import * as v from 'valibot';
 import { DateString, ErrorCodeSchema, type Parsed } from '../../base/schema.ts';
+import { formatCount } from '../../base/units.ts';
 import type { Failure } from '../../cluster/state/cluster-state.ts';
 import { type Advice, type ErrorParts, formatMessage, partsOf } from '../../errors.ts';
 import type { Topic } from './topics.ts';
@@ -9,7 +10,10 @@ export const ProblemSchema = v.object({
   topic: v.string(),
   /** A problem of the whole cluster has none. */
   destination: v.exactOptional(v.string()),
-  /** The level is `failing` if snapshots are overdue, missing or damaged, or cannot be taken. */
+  /**
+   * The level is `failing` if snapshots are overdue, missing or damaged, or cannot be taken. If only the oldest
+   * snapshots are missing, it is `attention`.
+   */
   level: v.picklist(['failing', 'attention']),
   /** The error code, which decides the exit code of a command. */
   code: ErrorCodeSchema,
@@ -25,6 +29,14 @@ export type Problem = Parsed<typeof ProblemSchema>;
 /** A problem whose fix is not written yet, because its commands depend on who gets it. */
 export interface ProblemDraft extends Omit<Problem, 'fix'> {
   readonly advice: Advice;
+}
+
+/**
+ * Whether a heartbeat and the exit code of `--once` report this problem as a failure. They have no way to warn,
+ * and might be all that is monitored, so every missing snapshot counts.
+ */
+export function countsAsFailure({ level, topic }: Pick<Problem, 'level' | 'topic'>): boolean {
+  return level === 'failing' || topic === 'missing';
 }
 
 export interface Cause extends ErrorParts, Pick<Failure, 'code' | 'since'> {}
@@ -61,7 +73,7 @@ export function listNames(names: readonly string[]): string {
   return `${names.slice(0, MAX_LISTED_NAMES).join(', ')}${more}`;
 }
 
-/** Returns an ending such as `, and 2 more` for a sentence that only describes the first of several items. */
-export function formatRemainder(remainingCount: number): string {
-  return remainingCount > 0 ? `, and ${remainingCount} more` : '';
+/** Returns an ending such as `, and 2 more problems` for a sentence that only describes the first of several items. */
+export function formatRemainder(remainingCount: number, noun: string): string {
+  return remainingCount > 0 ? `, and ${formatCount(remainingCount, `more ${noun}`)}` : '';
 }

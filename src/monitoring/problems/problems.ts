@@ -75,7 +75,7 @@ export function summarizeCluster(state: ClusterState, now: Date): ClusterSummary
   const problems = findProblems(state, now);
   const [worst, ...others] = problems;
   const { level, sentence } = worst
-    ? { level: worst.level, sentence: `${sentenceOf(worst)}${formatRemainder(others.length)}` }
+    ? { level: worst.level, sentence: `${sentenceOf(worst)}${formatRemainder(others.length, 'problem')}` }
     : describeWithoutProblems(state, now);
   return { ...state, level, word: HEADLINES[level], sentence, problems };
 }

@@ -5,7 +5,8 @@
 //   If a credential is about to expire, the leader alerts first, because the nodes often share it.
 // - The leader's daemon reports the problems of the cluster, because it sees their cause. So does a watcher,
 //   which monitors the destinations from another host.
-// - The standbys only report the problems of the cluster if the leader's daemon seems to have stopped.
+// - The standbys only report the problems of the cluster if the leader's daemon seems to have stopped, or if
+//   it cannot know that files are missing.
 
 import { DAY_MS } from '../../base/units.ts';
 import { findingsOf } from '../../catalog/memory.ts';
@@ -18,7 +19,22 @@ export function isReporter(state: ClusterState, problem: Problem, now: Date): bo
   const isOnlyVaultDown = problem.topic === 'vault' && problem.level === 'attention';
   if (isOnlyVaultDown) return reportsVaultOutage(state);
   if (letsLeaderWarnFirst(state, problem, now)) return false;
-  return isNodeProblem(state, problem) || reportsForCluster(state, now);
+  return isNodeProblem(state, problem) || isUnknownToLeader(state, problem) || reportsForCluster(state, now);
+}
+
+/** Whether this node misses files that the leader's catalog knows nothing about. */
+export function isUnknownToLeader({ destinations }: ClusterState, { topic, destination }: Problem): boolean {
+  if (topic !== 'missing' && topic !== 'drill_records') return false;
+  return destinations.filter(({ name }) => name === destination).some(hasUnrelatedCatalog);
+}
+
+/**
+ * Whether another node has stored a catalog that does not continue the one that this node remembers. That
+ * happens if the leader loses its state while the catalog is deleted or replaced by an old one. The leader
+ * then cannot know what is missing.
+ */
+export function hasUnrelatedCatalog({ catalog_version, unrelated_catalog }: DestinationState): boolean {
+  return unrelated_catalog !== undefined && unrelated_catalog === catalog_version;
 }
 
 /**

@@ -159,15 +159,16 @@ function describeInactiveLeader(destination: DestinationState, state: ClusterSta
   const { name, due_at: since } = destination;
   const { reason, leader_tried_at: triedAt } = state;
   const gap = describeGap([destination]);
-  const hasStopped = triedAt !== undefined && reportsForCluster(state, now);
-  // The standby only knows that the leader's daemon has stopped writing the canary. That also happens if the
-  // daemon runs, but cannot log in or does not trust Vault's certificate. So the message names both causes.
-  const fact = hasStopped ? `${gap}: the leader's daemon has stopped or cannot use Vault` : gap;
+  const isLeaderSilent = triedAt !== undefined && reportsForCluster(state, now);
+  // The standby only sees that the leader's daemon has not written the canary. That daemon might have stopped,
+  // be unable to use Vault, or have a longer interval. So the message names no cause.
+  const fact = isLeaderSilent ? `${gap}: the leader's daemon has recorded no recent attempt` : gap;
   const steps = advise`run ${cli('status')} on the leader to see the cause, and start its daemon if none is running`;
-  const fix = hasStopped ? advise`${steps} (${reason})` : steps;
+  const fix = isLeaderSilent ? advise`${steps} (${reason})` : steps;
   const lastActivity = triedAt
     ? `Its daemon last tried to take a snapshot at ${formatTime(new Date(triedAt))}`
     : 'Its daemon might have stopped, or cannot store snapshots';
-  const cause = { code: 'stale', fact, advice: advise`${fix}. ${lastActivity}`, since } as const;
+  const advice = advise`${fix}. ${lastActivity}. If the leader has a longer "frequency", set the same on this host`;
+  const cause = { code: 'stale', fact, advice, since } as const;
   return draftProblem('snapshots', cause, { destination: name, level: 'failing' });
 }

@@ -47,14 +47,15 @@ describe('a destination with "expires_after"', () => {
 });
 
 describe('a destination without "expires_after"', () => {
-  it('is failing if the oldest snapshot is missing, and the fix names the key', async () => {
+  it('needs attention if the oldest snapshot is missing, and the fix names the key', async () => {
     const { directory, host, names } = await createHistory(days(31, 30.5, 1));
 
     await directory.delete(names[0]!);
 
     expect(await host.problems()).toMatchObject([
-      { topic: 'missing', level: 'failing', fix: expect.stringContaining('set "expires_after"') },
+      { topic: 'missing', level: 'attention', fix: expect.stringContaining('set "expires_after"') },
     ]);
+    expect(await host.run('--once')).toMatchObject({ code: 3 });
     await host.configure(directory.settings({ expires_after: '30d' }));
     expect(await host.problems()).toEqual([]);
   });

@@ -51,7 +51,7 @@ async function startFixture(policy: string) {
     await takeSnapshot();
     const { problems } = await call('list');
     const alert = problems.find(({ message }) => message.includes('mass deletion'))?.message ?? '';
-    const losses = alert.replace(/[0-9a-f-]{36}/g, 'UUID').match(/\S+ lost [^,]+/g) ?? [];
+    const losses = alert.replace(/[0-9a-f-]{36}/g, 'UUID').match(/\S+ (was disabled and )?lost [^,]+/g) ?? [];
     return losses.toSorted();
   }
 
@@ -112,10 +112,10 @@ describe.each([
     losses: [
       'deleted/ lost 9 of 12 secrets',
       'destroyed/ lost 10 of 12 secrets',
-      'pki/ lost 2 of 2 storage entries',
+      'pki/ was disabled and lost 2 storage entries',
       'plain/ lost 20 of 20 secrets',
-      'small/ lost 1 of 1 secret',
-      'transit/ lost 2 of 2 storage entries',
+      'small/ was disabled and lost 1 secret',
+      'transit/ was disabled and lost 2 storage entries',
     ],
   },
   {
@@ -123,11 +123,11 @@ describe.each([
     policy: MINIMAL_POLICY,
     // A disabled transit engine looks the same as one whose only key was deleted.
     losses: [
-      'UUID lost 1 of 1 secret',
       'UUID lost 10 of 12 secrets',
-      'UUID lost 2 of 2 storage entries',
       'UUID lost 20 of 20 storage entries',
       'UUID lost 9 of 12 secrets',
+      'UUID was disabled and lost 1 secret',
+      'UUID was disabled and lost 2 storage entries',
     ],
   },
 ])('a daemon that $what', ({ policy, losses }) => {
@@ -224,7 +224,7 @@ describe('mass_deletion.ignore', () => {
     expect((await takeSnapshot()).log).not.toContain('engine_paths_unknown');
 
     for (const path of paths) await remove(`sys/mounts/${path}`);
-    expect(await findMassDeletions()).toEqual(['team/shop/ lost 2 of 2 secrets']);
+    expect(await findMassDeletions()).toEqual(['team/shop/ was disabled and lost 2 secrets']);
   });
 
   it('leaves out a matching engine that is disabled while a snapshot is being taken', async () => {
@@ -244,7 +244,7 @@ describe('mass_deletion.ignore', () => {
     hold.release();
     const { log } = await snapshot;
 
-    expect(await findMassDeletions()).toEqual(['shop/ lost 2 of 2 secrets']);
+    expect(await findMassDeletions()).toEqual(['shop/ was disabled and lost 2 secrets']);
     expect(log).not.toContain('engine_paths_unknown');
   });
 
@@ -266,8 +266,8 @@ describe('mass_deletion.ignore', () => {
   if (TESTED_SERVER !== OPENBAO) return;
 
   it.each([
-    { what: 'can', policy: NAMESPACE_POLICY, losses: ['team/shop/ lost 2 of 2 secrets'] },
-    { what: 'cannot', policy: USUAL_POLICY, losses: Array(3).fill('UUID lost 2 of 2 secrets') },
+    { what: 'can', policy: NAMESPACE_POLICY, losses: ['team/shop/ was disabled and lost 2 secrets'] },
+    { what: 'cannot', policy: USUAL_POLICY, losses: Array(3).fill('UUID was disabled and lost 2 secrets') },
   ])('applies in namespaces only if the token can read their mounts: it $what', async ({
     policy,
     losses,

@@ -137,7 +137,7 @@ it("makes a standby alert an hour and a half after the last attempt of the leade
   expect(alerts()).toEqual([]);
   await clock.advance(MINUTE_MS);
   expect(alerts()).toEqual([
-    "no new snapshot since 2026-03-01 12:00:00Z: the leader's daemon has stopped or cannot use Vault",
+    "no new snapshot since 2026-03-01 12:00:00Z: the leader's daemon has recorded no recent attempt",
   ]);
 });
 

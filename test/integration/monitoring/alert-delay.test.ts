@@ -11,6 +11,8 @@ import { load } from '../../../src/configuration/load.ts';
 import { runDaemon } from '../../../src/daemon/daemon.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { type AlertTarget, Notifier } from '../../../src/monitoring/alerts/notifier.ts';
+import { renderMetrics } from '../../../src/monitoring/metrics.ts';
+import { findProblems } from '../../../src/monitoring/problems/problems.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
@@ -77,6 +79,32 @@ describe('an alert within one interval', () => {
 
       await advanceTo(3.01);
       expect(sent.toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+    });
+
+    it('reports the loss of the latest snapshot while older ones are already missing', async () => {
+      const { bucket, sent, advanceTo } = await startNodes(frequency);
+      await advanceTo(4.01);
+      for (const name of snapshotNamesIn(bucket).toSorted().slice(1, 3))
+        bucket.objects.delete(`snaps/${name}`);
+      await advanceTo(6.01);
+      sent.length = 0;
+
+      bucket.objects.delete(`snaps/${snapshotNamesIn(bucket).toSorted().at(-1)}`);
+
+      await advanceTo(7.01);
+      expect(sent.toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+    });
+
+    it('reports an emptied bucket on a standby if the leader has lost its state', async () => {
+      const { bucket, leader, sent, advanceTo, startNode } = await startNodes(frequency);
+      await advanceTo(2.3);
+      await leader.stop();
+
+      bucket.objects.clear();
+      await startNode('leader');
+
+      await advanceTo(3.3);
+      expect(sent.toSorted()).toEqual(['standby: missing', 'watcher: missing']);
     });
 
     it("reports a snapshot that is missing from a standby's own disk", async () => {
@@ -235,6 +263,43 @@ describe.each(FREQUENCIES)('with an interval of %s, there is no alert', (frequen
     await until('the run to end', async () => loop.state.jobs.snapshot?.total === 1);
 
     expect(sent).toEqual([]);
+  });
+});
+
+describe('an emptied bucket', () => {
+  it('is left to a leader that has its state, and stays failing after the next snapshots', async () => {
+    const { bucket, clock, leader, standby, sent, advanceTo } = await startNodes('1m');
+    await advanceTo(2.3);
+
+    bucket.objects.clear();
+
+    await advanceTo(5);
+    expect(sent.toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+    for (const { loop } of [leader, standby])
+      expect(findProblems(loop.state, clock.now())).toMatchObject([{ topic: 'missing', level: 'failing' }]);
+
+    await leader.loop.accept('memory', { what: 'missing', confirm: 'all' });
+    await advanceTo(7);
+    expect(sent).toHaveLength(2);
+  });
+
+  it('is accepted on the standby that reports it, and causes no further alert', async () => {
+    const { bucket, clock, leader, standby, sent, advanceTo, startNode } = await startNodes('1m');
+    await advanceTo(2.3);
+    await leader.stop();
+    bucket.objects.clear();
+    const restarted = await startNode('leader');
+    await advanceTo(4.3);
+    expect(findProblems(standby.loop.state, clock.now())).toMatchObject([
+      { level: 'failing', fix: expect.stringMatching(/accept missing[^"]*" on standby/) },
+    ]);
+    expect(renderMetrics([standby.loop.state], clock.now())).toContain('topic="missing"');
+
+    await standby.loop.accept('memory', { what: 'missing', confirm: 'all' });
+
+    await advanceTo(7.3);
+    for (const { loop } of [restarted, standby]) expect(findProblems(loop.state, clock.now())).toEqual([]);
+    expect(sent.toSorted()).toEqual(['standby: missing', 'watcher: missing']);
   });
 });
 

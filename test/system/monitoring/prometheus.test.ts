@@ -137,7 +137,7 @@ describe('the alerts', () => {
       ['Missing prod-eu s3'],
     ],
     [
-      'fire even when just the oldest snapshots are missing',
+      'only warn when just the oldest snapshots are missing',
       {
         a: {
           states: [
@@ -152,7 +152,7 @@ describe('the alerts', () => {
           ],
         },
       },
-      ['Missing prod-eu s3'],
+      ['Problem prod-eu s3'],
     ],
     [
       'fire when the daemon on the leader stops',

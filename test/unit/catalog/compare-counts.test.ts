@@ -43,11 +43,27 @@ describe('a mass deletion', () => {
     [
       'a small engine is disabled',
       mountedAt('transit/', withEngine(2)),
-      NO_RECORDS,
+      { ...NO_RECORDS, mounts: { other: 'secret/' } },
+      'transit/ was disabled and lost 2 storage entries',
+    ],
+    [
+      'a small engine is empty, and sys/mounts can no longer be read',
+      mountedAt('transit/', withEngine(2)),
+      { ...NO_RECORDS, mounts: {} },
       'transit/ lost 2 of 2 storage entries',
     ],
-    ['a small KV v2 is disabled, without sys/mounts', kvV2(1), NO_RECORDS, 'uuid lost 1 of 1 secret'],
-    ['a PKI is disabled, without sys/mounts', pki(1), NO_RECORDS, 'uuid lost 1 of 1 storage entry'],
+    [
+      'a small KV v2 is disabled, without sys/mounts',
+      kvV2(1),
+      NO_RECORDS,
+      'uuid was disabled and lost 1 secret',
+    ],
+    [
+      'a PKI is disabled, without sys/mounts',
+      pki(1),
+      NO_RECORDS,
+      'uuid was disabled and lost 1 storage entry',
+    ],
   ])('is reported if %s', (_, earlier, current, alert) => {
     expect(describeAlert(earlier, current)).toBe(alert);
   });
@@ -122,7 +138,7 @@ describe('mass_deletion.ignore', () => {
   });
 
   it('does not apply to an engine whose path is unknown', () => {
-    expect(describeAlert(kvV2(40), NO_RECORDS, ['*'])).toBe('uuid lost 40 of 40 secrets');
+    expect(describeAlert(kvV2(40), NO_RECORDS, ['*'])).toBe('uuid was disabled and lost 40 secrets');
   });
 
   it('does not apply to an engine that was moved to an ignored path', () => {

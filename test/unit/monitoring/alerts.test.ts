@@ -1,12 +1,13 @@
 // Passes a series of cluster states to the notifier, one for each check, and compares the alerts and
 // heartbeat pings that it sends. An alert normally fires when two checks in a row have found the problem.
 
-import { writeFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import type { ClusterState, DestinationState } from '../../../src/cluster/state/cluster-state.ts';
 import { SnapshotError } from '../../../src/errors.ts';
+import { findAlertFile } from '../../../src/monitoring/alerts/alert-file.ts';
 import type { Alert, AlertMessage } from '../../../src/monitoring/alerts/message.ts';
 import { logTarget, Notifier, type Ping, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
 import { summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
@@ -412,7 +413,7 @@ it('sends an alert within a minute', async () => {
 it('sends the urgent alerts of many clusters in one message, and hurries no other alert', async () => {
   const { notifier, clock, sent } = await createFixture();
   const stop = new AbortController();
-  const urgent = ['a', 'b', 'c'].map((key) => ({ ...withMissing(1), key }));
+  const urgent = ['a', 'b', 'c'].map((key) => ({ ...withMissing(oldest(1)), key }));
   const notifying = notifier.run(() => [...urgent, S3_FAILS], stop.signal);
   for (const state of urgent) notifier.noticeRefresh(state, 10_000);
   await clock.advance(5_000);
@@ -432,12 +433,15 @@ it('sends the urgent alerts of many clusters in one message, and hurries no othe
 
 const NO_SPACE = { ...ACCESS_DENIED, code: 'storage_no_space', since: ago(0) } as const;
 const S3_IS_FULL = { ...HEALTHY, jobs: { snapshot: exampleJob({ errors: { s3: NO_SPACE } }) } };
-const withMissing = (count: number) => ({
-  ...HEALTHY,
-  destinations: [
-    exampleDestination('s3', { missing: Array.from({ length: count }, () => exampleSnapshot(HOUR_MS).name) }),
-  ],
-});
+/** S3 has had a snapshot every hour for twelve hours. Those with these ages, in hours, are missing. */
+function withMissing(ages: readonly number[], changes: Partial<DestinationState> = {}): ClusterState {
+  const all = Array.from({ length: 12 }, (_, index) => index + 1);
+  const snapshots = all.filter((age) => !ages.includes(age)).map((age) => exampleSnapshot(age * HOUR_MS));
+  const missing = all.filter((age) => ages.includes(age)).map((age) => exampleSnapshot(age * HOUR_MS).name);
+  const s3 = exampleDestination('s3', { snapshots, missing, missing_since: ago(MINUTE_MS), ...changes });
+  return { ...HEALTHY, destinations: [s3] };
+}
+const oldest = (count: number) => Array.from({ length: count }, (_, index) => 12 - index);
 
 it('sends an update when the cause changes, but not each time if it alternates', async () => {
   const { notifier, clock, sent, messages } = await createFixture();
@@ -480,14 +484,72 @@ it('sends one update when a warning becomes a failure, even if the level or the 
   ]);
 });
 
-it('sends an update when twice as many snapshots are missing as it has reported', async () => {
+it('sends an update when twice as many of the oldest snapshots are missing as it has reported', async () => {
   const { notifier, messages } = await createFixture();
-  for (const count of [2, 2, 3, 4, 2, 4, 7, 9]) await notifier.notify([withMissing(count)]);
+  for (const count of [2, 2, 3, 4, 2, 4, 7, 9]) await notifier.notify([withMissing(oldest(count))]);
   expect(messages.map(({ firing }) => [firing[0]?.kind, firing[0]?.count])).toEqual([
     ['new', 2],
     ['update', 4],
     ['update', 9],
   ]);
+});
+
+const PIN = { name: exampleSnapshot(9 * HOUR_MS).name, until: ago(-HOUR_MS), reason: 'requested' } as const;
+
+it.each<[name: string, before: ClusterState, after: ClusterState]>([
+  ['the latest snapshot', withMissing([4, 5, 6]), withMissing([1, 4, 5, 6])],
+  ['a snapshot in the middle', withMissing([4, 5, 6]), withMissing([4, 5, 6, 8])],
+  ['a snapshot while retention drops a missing one', withMissing([4, 8]), withMissing([4, 6])],
+  ['the latest snapshot after the oldest ones', withMissing(oldest(3)), withMissing([1, ...oldest(3)])],
+  ['the last remaining snapshot', withMissing(oldest(11)), withMissing(oldest(12))],
+  [
+    'the oldest snapshot, which is pinned',
+    withMissing([4, ...oldest(3)]),
+    withMissing([4, ...oldest(4)], { catalog: exampleCatalog({ pins: [PIN] }) }),
+  ],
+])('sends one update for the loss of %s, even across restarts', async (_, before, after) => {
+  const { createNotifier, messages, sent } = await createFixture();
+  for (const state of [before, before, after, after]) await createNotifier().notify([state], true);
+  expect(sent()).toEqual(['+ s3 missing', 'update s3 missing']);
+  expect(messages[1]?.firing).toMatchObject([{ level: 'failing' }]);
+});
+
+it('sends an update if a snapshot that was copied back is lost again', async () => {
+  const { notifier, sent } = await createFixture();
+  for (const ages of [[4, 6], [4], [4, 6], [4, 6]]) await notifier.notify([withMissing(ages)], true);
+  expect(sent()).toEqual(['+ s3 missing', 'update s3 missing']);
+});
+
+it('keeps the doubling rule for the oldest snapshots while one in the middle is missing', async () => {
+  const { notifier, messages } = await createFixture();
+  for (const count of [2, 3, 4, 5]) await notifier.notify([withMissing([4, ...oldest(count)])], true);
+  expect(messages.map(({ firing }) => firing[0]?.count)).toEqual([3, 6]);
+});
+
+it('continues an alert that version 2.2.0 has saved without the names of the snapshots', async () => {
+  const directory = await scratchDirectory();
+  const { createNotifier, sent } = await createFixture(directory);
+  await createNotifier().notify([withMissing([4, 5, 6])], true);
+  const saved = ownedDirectory(directory);
+  const path = await findAlertFile(saved.directory, saved.kind);
+  const content = JSON.parse(await readFile(path, 'utf8'));
+  await writeFile(
+    path,
+    JSON.stringify(content, (key, value) => (key === 'reported_missing' ? undefined : value)),
+  );
+
+  for (let run = 0; run < 2; run++) await createNotifier().notify([withMissing([1, 4, 5, 6])], true);
+
+  expect(sent()).toEqual(['+ s3 missing', 'update s3 missing']);
+});
+
+it('only warns if the oldest snapshots are missing, but still fails the heartbeat', async () => {
+  const { notifier, messages, pings } = await createFixture();
+  await notifier.notify([withMissing(oldest(1))], true);
+  expect(messages[0]?.firing).toMatchObject([
+    { level: 'attention', message: '1 snapshot is missing, taken at 2026-03-30 00:00:00Z' },
+  ]);
+  expect(pings).toMatchObject([{ problems: expect.stringContaining('1 snapshot is missing') }]);
 });
 
 // With `--once`, no check runs between `accept` and the next run, so the first alert is never resolved.

@@ -37,7 +37,7 @@ it('shows each problem with its start and fix', () => {
       resolved: [exampleAlert('orders', { kind: 'resolved' })],
     }),
   ).toEqual({
-    subject: 'payments: s3: AccessDenied: not authorized to perform s3:PutObject, and 2 more',
+    subject: 'payments: s3: AccessDenied: not authorized to perform s3:PutObject, and 2 more alerts',
     text: `payments: s3: AccessDenied: not authorized to perform s3:PutObject
 since: 2026-03-30 09:00:00Z
 fix: give the credentials the permissions that docs/destinations.md lists
@@ -113,7 +113,7 @@ it('stays short with hundreds of problems', () => {
   );
   const { subject, text } = renderAlertText({ ...ORIGIN, firing, resolved: [] });
   expect(subject.length).toBeLessThanOrEqual(150);
-  expect(subject).toMatch(/…, and 299 more$/);
+  expect(subject).toMatch(/…, and 299 more alerts$/);
   expect(text.length).toBeLessThan(20_000);
   expect(text).toContain('280 more alerts: run "vault-snapshotd status"');
 });

@@ -311,8 +311,8 @@ describe('the list of problems', () => {
         ],
       },
       [
-        'failing missing at s3: 2 snapshots are missing, latest from 2026-03-30 04:00:00Z',
         'failing damaged at s3: 2 damaged snapshots: old.snap: is odd',
+        'attention missing at s3: 2 snapshots are missing, latest from 2026-03-30 04:00:00Z',
         'attention clone at s3: retention is paused, because a clone might store snapshots here: 4 snapshots from clone, vault-1 do not continue the previous one (the raft index went back)',
         'attention suspicious at s3: 1 suspicious snapshot: old.snap: is odd',
         'attention unsigned at s3: 1 unsigned snapshot: old.snap: is odd',
@@ -517,9 +517,9 @@ describe('the list of problems', () => {
       `${CHECK_LEADER}. Its daemon last tried to take a snapshot at 2026-03-30 11:59:00Z`,
     ],
     [
-      'that the daemon on the leader has stopped, and where that is',
+      'that it has seen no attempt of the leader, and where that is',
       { leader_tried_at: ago(9 * HOUR_MS), reason: 'the leader is at https://vault-3:8200' },
-      "no new snapshot since 2026-03-30 10:00:00Z: the leader's daemon has stopped or cannot use Vault",
+      "no new snapshot since 2026-03-30 10:00:00Z: the leader's daemon has recorded no recent attempt",
       'run "vault-snapshotd status --cluster prod-eu" on the leader to see the cause, and start its daemon if none is running (the leader is at https://vault-3:8200). Its daemon last tried to take a snapshot at 2026-03-30 03:00:00Z',
     ],
   ])('shows on every standby %s', (_, changes, message, fix) => {
@@ -529,7 +529,10 @@ describe('the list of problems', () => {
       overdue_at: ago(1.5 * HOUR_MS),
     });
     const state = exampleState({ role: 'standby', destinations: [s3], ...changes });
-    expect(findProblems(state, NOW)).toMatchObject([{ topic: 'snapshots', destination: 's3', message, fix }]);
+    const fullFix = `${fix}. If the leader has a longer "frequency", set the same on this host`;
+    expect(findProblems(state, NOW)).toMatchObject([
+      { topic: 'snapshots', destination: 's3', message, fix: fullFix },
+    ]);
   });
 
   it('shows how to replace missing and damaged snapshots', () => {
@@ -672,7 +675,7 @@ describe('the summary', () => {
         vault: { ...VAULT, skew_ms: 1e6 },
         jobs: { snapshot: exampleJob({ errors: { disk: ACCESS_DENIED } }) },
       },
-      `Failing: disk: no new snapshot since 2026-03-30 11:48:00Z: ${ACCESS_DENIED.message}, and 1 more`,
+      `Failing: disk: no new snapshot since 2026-03-30 11:48:00Z: ${ACCESS_DENIED.message}, and 1 more problem`,
     ],
   ])('describes %j', (changes, expected) => {
     const { word, sentence } = summarizeCluster(exampleState(changes), NOW);

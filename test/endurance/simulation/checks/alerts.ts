@@ -141,9 +141,16 @@ export class Alerts {
    *   has the deletion.
    * - There was another mass deletion after a restore.
    *
-   * A host can take a while to notice, so the hour before the alert counts, too.
+   * For missing snapshots, each further loss is such a reason, because it can take the place of one that
+   * retention has dropped. A host can take a while to notice, so the hour before the alert counts, too.
    */
-  #findUpdateReasons(host: SimulatedHost, { topic, firedMs }: Alert): readonly string[] {
+  #findUpdateReasons(host: SimulatedHost, { topic, destination, firedMs }: Alert): readonly string[] {
+    if (topic === 'missing') {
+      const losses = host
+        .expectedAt(destination, DELAY_MS)
+        .filter(({ lostMs }) => lostMs > firedMs - HOUR_MS);
+      return losses.map(({ name }) => `${host.hostIndex} ${destination} ${name}`);
+    }
     if (topic !== 'mass_deletion') return [];
     const { acceptedMs, removedMs, deletedAfterRestoreMs } = this.#cluster;
     const isRecent = ([, ms]: readonly [string, number]) => ms > firedMs - HOUR_MS;

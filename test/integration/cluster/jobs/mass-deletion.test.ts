@@ -194,7 +194,7 @@ describe('the last snapshot before a mass deletion', () => {
     fixture.vault.mounts = new Map(paths.slice(0, 1));
     await takeHourly(fixture, [archiveWith(3)]);
     expect(findProblems(fixture.state, fixture.clock.now()).map(({ message }) => message)).toEqual([
-      'mass deletion in Vault: team/ lost 900 of 900 secrets, secret/ lost 97 of 100 secrets',
+      'mass deletion in Vault: team/ was disabled and lost 900 secrets, secret/ lost 97 of 100 secrets',
     ]);
   });
 

@@ -533,7 +533,7 @@ describe('a missing snapshot', () => {
     deleteMatching(aws, snapshotNamesIn(aws)[0]!);
     await runDaemons([leader], 30 * HOUR_MS);
     expect(findProblems(leader.state, clock.now())).toMatchObject([
-      { topic: 'missing', level: 'failing', fix: expect.stringContaining('"expires_after"') },
+      { topic: 'missing', level: 'attention', fix: expect.stringContaining('"expires_after"') },
     ]);
   });
 
@@ -543,16 +543,16 @@ describe('a missing snapshot', () => {
     for (const name of snapshotNamesIn(aws).slice(0, -1)) deleteMatching(aws, name);
     await runDaemons([leader], 4 * HOUR_MS);
     expect(findProblems(leader.state, clock.now())).toMatchObject([
-      { topic: 'missing', level: 'failing', count: 5 },
+      { topic: 'missing', level: 'attention', count: 5 },
     ]);
   });
 
-  it('has the level "failing" if it is the oldest one, but younger than "expires_after"', async () => {
+  it('is reported if it is the oldest one, but younger than "expires_after"', async () => {
     const { aws, leader, clock } = await createCluster({ expiresAfterMs: 30 * DAY_MS });
     await runDaemons([leader], 3.5 * HOUR_MS);
     deleteMatching(aws, snapshotNamesIn(aws)[0]!);
     await runDaemons([leader], 20 * MINUTE_MS);
-    expect(findProblems(leader.state, clock.now())).toMatchObject([{ topic: 'missing', level: 'failing' }]);
+    expect(findProblems(leader.state, clock.now())).toMatchObject([{ topic: 'missing', level: 'attention' }]);
   });
 
   it('is not reported if it has expired, in whatever order, unless it is pinned', async () => {

@@ -25,6 +25,7 @@ import {
   destinationOf,
   snapshotNamesIn,
   startLoop,
+  startLoopWithRetention,
   startLoopWithRunningClock,
 } from '../../support/fixtures/cluster-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
@@ -61,7 +62,7 @@ describe('an alert within one interval', () => {
       ['with a canary', CANARY],
       ['without a canary', undefined],
     ])("reports an overdue snapshot on a standby %s if the leader's daemon has stopped", async (_, canary) => {
-      const { leader, sent, advanceTo } = await startNodes(frequency, canary);
+      const { leader, sent, advanceTo } = await startNodes(frequency, { canary });
       await leader.stop();
 
       await advanceTo(1.49);
@@ -82,7 +83,7 @@ describe('an alert within one interval', () => {
     });
 
     it('reports the loss of the latest snapshot while older ones are already missing', async () => {
-      const { bucket, sent, advanceTo } = await startNodes(frequency);
+      const { bucket, sent, advanceTo } = await startNodes(frequency, { hasCatalog: true });
       await advanceTo(4.01);
       for (const name of snapshotNamesIn(bucket).toSorted().slice(1, 3))
         bucket.objects.delete(`snaps/${name}`);
@@ -96,7 +97,9 @@ describe('an alert within one interval', () => {
     });
 
     it('reports an emptied bucket on a standby if the leader has lost its state', async () => {
-      const { bucket, leader, sent, advanceTo, startNode } = await startNodes(frequency);
+      const { bucket, leader, sent, advanceTo, startNode } = await startNodes(frequency, {
+        hasCatalog: true,
+      });
       await advanceTo(2.3);
       await leader.stop();
 
@@ -268,7 +271,7 @@ describe.each(FREQUENCIES)('with an interval of %s, there is no alert', (frequen
 
 describe('an emptied bucket', () => {
   it('is left to a leader that has its state, and stays failing after the next snapshots', async () => {
-    const { bucket, clock, leader, standby, sent, advanceTo } = await startNodes('1m');
+    const { bucket, clock, leader, standby, sent, advanceTo } = await startNodes('1m', { hasCatalog: true });
     await advanceTo(2.3);
 
     bucket.objects.clear();
@@ -284,7 +287,9 @@ describe('an emptied bucket', () => {
   });
 
   it('is accepted on the standby that reports it, and causes no further alert', async () => {
-    const { bucket, clock, leader, standby, sent, advanceTo, startNode } = await startNodes('1m');
+    const { bucket, clock, leader, standby, sent, advanceTo, startNode } = await startNodes('1m', {
+      hasCatalog: true,
+    });
     await advanceTo(2.3);
     await leader.stop();
     bucket.objects.clear();
@@ -316,12 +321,19 @@ it('gives a new leader an interval before a standby reports it, after an outage 
   expect(sent).not.toContain('standby: snapshots');
 });
 
+interface FixtureOptions {
+  readonly canary?: Cluster['canary'];
+  readonly kind?: string;
+  /** Whether the nodes run retention, which stores the catalog. */
+  readonly hasCatalog?: boolean;
+}
+
 /**
  * Starts a leader, which takes the first snapshot, and then a standby and a watcher. Those start late, so that
  * they also refresh their states as late as possible after a snapshot has become due or overdue.
  */
-async function startNodes(frequency: string, canary?: Cluster['canary']) {
-  const fixture = createFixture(frequency, { canary });
+async function startNodes(frequency: string, options: FixtureOptions = {}) {
+  const fixture = createFixture(frequency, options);
   const leader = await fixture.startNode('leader');
   await fixture.advanceTo(0.249);
   const standby = await fixture.startNode('standby');
@@ -331,10 +343,7 @@ async function startNodes(frequency: string, canary?: Cluster['canary']) {
 }
 
 /** Creates the destination that all nodes share. `sent` gets a line "NODE: TOPIC" for each firing alert. */
-function createFixture(
-  frequency: string,
-  { canary, kind = 'aws' }: { readonly canary?: Cluster['canary']; readonly kind?: string },
-) {
+function createFixture(frequency: string, { canary, kind = 'aws', hasCatalog = false }: FixtureOptions) {
   const intervalMs = INTERVALS_MS[frequency]!;
   const clock = new FakeClock();
   const bucket = new MemoryStorage({ kind, now: () => clock.now() });
@@ -363,9 +372,10 @@ function createFixture(
     const saved = ownedDirectory(directory);
     const notifier = new Notifier({ targets: [target], heartbeats: [] }, { ...saved, owner, log, clock });
     fixture.onRefresh = (state, shortestMs) => notifier.noticeRefresh(state, shortestMs);
+    const start = hasCatalog && node !== 'watcher' ? startLoopWithRetention : startLoop;
     const { loop, stop: stopLoop } = hasSlowRuns
       ? { loop: startLoopWithRunningClock(fixture, [snapshotJob(cluster)]), stop: undefined }
-      : startLoop(fixture);
+      : start(fixture);
     const stopNotifier = new AbortController();
     const notifying = notifier.run(() => [loop.state], stopNotifier.signal);
     runningNodes++;

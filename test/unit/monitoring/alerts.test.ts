@@ -1,13 +1,13 @@
 // Passes a series of cluster states to the notifier, one for each check, and compares the alerts and
 // heartbeat pings that it sends. An alert normally fires when two checks in a row have found the problem.
 
-import { readFile, writeFile } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import type { ClusterState, DestinationState } from '../../../src/cluster/state/cluster-state.ts';
 import { SnapshotError } from '../../../src/errors.ts';
-import { findAlertFile } from '../../../src/monitoring/alerts/alert-file.ts';
+import { AlertFile } from '../../../src/monitoring/alerts/alert-file.ts';
 import type { Alert, AlertMessage } from '../../../src/monitoring/alerts/message.ts';
 import { logTarget, Notifier, type Ping, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
 import { summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
@@ -528,15 +528,12 @@ it('keeps the doubling rule for the oldest snapshots while one in the middle is 
 
 it('continues an alert that version 2.2.0 has saved without the names of the snapshots', async () => {
   const directory = await scratchDirectory();
-  const { createNotifier, sent } = await createFixture(directory);
+  const { createNotifier, log, sent } = await createFixture(directory);
   await createNotifier().notify([withMissing([4, 5, 6])], true);
-  const saved = ownedDirectory(directory);
-  const path = await findAlertFile(saved.directory, saved.kind);
-  const content = JSON.parse(await readFile(path, 'utf8'));
-  await writeFile(
-    path,
-    JSON.stringify(content, (key, value) => (key === 'reported_missing' ? undefined : value)),
-  );
+  const owner = { host: 'vault-1', pid: 1, startedMs: 0 };
+  const file = new AlertFile({ ...ownedDirectory(directory), owner, log });
+  const { chat = [] } = await file.load();
+  await file.save({ chat: chat.map(({ reported_missing: _, ...open }) => open) });
 
   for (let run = 0; run < 2; run++) await createNotifier().notify([withMissing([1, 4, 5, 6])], true);
 

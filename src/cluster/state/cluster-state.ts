@@ -128,7 +128,7 @@ const DestinationStateSchema = v.object({
    * When a listing first found that a file is missing. The field is removed once no file is missing any more.
    */
   missing_since: v.optional(DateString),
-  /** When the last listing began that did not show the most recent loss of a snapshot yet. */
+  /** The last known time before the most recent loss of a snapshot. */
   last_loss_after: v.optional(DateString),
   /** The `catalog_version` of the last catalog that did not continue the one that this node remembers. */
   unrelated_catalog: v.optional(v.string()),

@@ -133,7 +133,7 @@ export function applyListing(
     listed_at,
     snapshots,
     missing,
-    last_loss_after: hasNewLoss ? (destination.listed_at ?? listed_at) : destination.last_loss_after,
+    last_loss_after: hasNewLoss ? (lastCheckedAt(destination) ?? listed_at) : destination.last_loss_after,
     unrelated_catalog: listing.unrelatedCatalog ?? destination.unrelated_catalog,
     has_more: listing.truncatedBefore !== undefined,
     // With a static name, each run overwrites the only snapshot, which briefly has no valid manifest. Keep
@@ -155,6 +155,11 @@ export function applyListing(
   };
   const merged = rememberFiles(rememberCatalog(destination, memory.catalog, folder), listing.added);
   return withMemory(listed, { ...merged, catalog_version: memory.catalog_version });
+}
+
+/** A restart resets `listed_at` to 1970, so the latest snapshot of the saved state stands in for it. */
+function lastCheckedAt({ listed_at, last }: DestinationState): Time | undefined {
+  return listed_at && listed_at > toTime(0) ? listed_at : last?.taken_at;
 }
 
 /**

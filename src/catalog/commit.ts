@@ -1,5 +1,5 @@
-// This is the only code that stores a catalog or deletes a snapshot. It stores the catalog first, so that no node
-// mistakes the deleted snapshots for missing ones, and it deletes nothing if that fails.
+// This is the only code that stores a catalog, or deletes a snapshot that a catalog can list. It stores the catalog
+// first, so that no node mistakes the deleted snapshots for missing ones, and it deletes nothing if that fails.
 //
 // There are two exceptions. At a full destination, the snapshots are deleted first. And a node that cannot read the
 // catalog stores none, but still deletes old snapshots that it has uploaded itself.
@@ -22,10 +22,12 @@ export interface Change {
   readonly catalog?: Catalog;
   /** What this node has to remember itself if there is no catalog to store, or if storing it fails. */
   readonly unlessStored?: MemoryChange;
-  readonly deletions?: Deletions;
+  readonly toDelete?: FilesToDelete;
+  /** Is called when the catalog is stored, even if the deletions are interrupted afterwards. */
+  onStored?(): void;
 }
 
-interface Deletions {
+interface FilesToDelete {
   /** The names of the snapshots to delete, oldest first. */
   readonly snapshots: readonly string[];
   /** How many of them this run can delete. */
@@ -64,7 +66,7 @@ export async function commit<Planned extends Change>(
   plan: (view: ListedView, now: Date) => Planned | Promise<Planned>,
   context: CommitContext,
   signal: AbortSignal,
-): Promise<DeletionResult & { readonly view: ListedView; readonly change: Planned }> {
+): Promise<DeletionResult & { readonly change: Planned }> {
   const { previous, clusterId, clock } = context;
   for (let attempt = 1; ; attempt++) {
     const isLastAttempt = attempt === MAX_ATTEMPTS;
@@ -72,11 +74,7 @@ export async function commit<Planned extends Change>(
     try {
       const view = await readView(folder, { previous, clusterId, now }, signal);
       const change = await plan(view, now);
-      return {
-        view,
-        change,
-        ...(await carryOut(folder, view, change, { ...context, isLastAttempt }, signal)),
-      };
+      return { change, ...(await carryOut(folder, view, change, { ...context, isLastAttempt }, signal)) };
     } catch (error) {
       if (!hasCode(error, 'storage_exists') || isLastAttempt) throw error;
     }
@@ -86,7 +84,7 @@ export async function commit<Planned extends Change>(
 async function carryOut(
   folder: CataloguedFolder,
   view: ListedView,
-  { catalog, unlessStored, deletions }: Change,
+  { catalog, unlessStored, toDelete, onStored }: Change,
   { clock, log, remember, isLastAttempt }: CommitContext & { readonly isLastAttempt: boolean },
   signal: AbortSignal,
 ): Promise<DeletionResult> {
@@ -99,19 +97,20 @@ async function carryOut(
       if (stored) remember((memory) => rememberCatalog(memory, stored, folder));
       else if (unlessStored) remember(unlessStored);
     }
+    if (stored) onStored?.();
   };
   try {
     await store();
   } catch (error) {
-    if (!deletions?.snapshots.length || !(await isFull(folder.storage, error, signal))) throw error;
-    const result = await deleteSnapshots(folder, deletions, log, signal);
+    if (!toDelete?.snapshots.length || !(await isFull(folder.storage, error, signal))) throw error;
+    const result = await deleteSnapshots(folder, toDelete, log, signal);
     // The catalog might still not fit. At least this node then knows that these snapshots are not missing.
     remember((memory) => forgetFiles(memory, result.removed));
     await store();
     return result;
   }
-  return deletions
-    ? await deleteSnapshots(folder, deletions, log, signal)
+  return toDelete
+    ? await deleteSnapshots(folder, toDelete, log, signal)
     : { removed: [], locked: 0, postponed: 0 };
 }
 
@@ -138,7 +137,7 @@ const MAX_FAILURES = 10;
  */
 async function deleteSnapshots(
   folder: CataloguedFolder,
-  { snapshots, max, leftovers }: Deletions,
+  { snapshots, max, leftovers }: FilesToDelete,
   log: Log,
   signal: AbortSignal,
 ): Promise<DeletionResult> {

@@ -3,6 +3,7 @@
 
 import * as v from 'valibot';
 import type { Parsed } from '../base/schema.ts';
+import type { RetentionPolicy } from '../configuration/keys/retention.ts';
 import type { SnapshotError } from '../errors.ts';
 import { timeOfFile } from '../snapshot/name.ts';
 import {
@@ -33,6 +34,8 @@ export const ViewSchema = v.object({
   snapshots: v.array(StoredSnapshotSchema),
   /** The names of the missing snapshots and drill records, latest first. */
   missing: v.array(v.string()),
+  /** The `catalog_version` of the last catalog that did not continue the one that this node remembers. */
+  unrelated_catalog: v.optional(v.string()),
   /** The snapshots that were verified since the last start or reload, because they were new or replaced. */
   verifications: v.optional(v.record(v.string(), VerificationSchema)),
   /** This node's own setting `retain`. `findPolicy()` returns the rule that really applies. */
@@ -53,6 +56,7 @@ export interface Observation extends Listing {
 
 /** A view right after a listing. It also has the details that only matter for changing the destination. */
 export interface ListedView extends View, Omit<Observation, 'snapshots' | 'reading'> {
+  readonly retain: RetentionPolicy;
   /** The names of the verified files, which this listing adds to the expected ones. */
   readonly added: readonly string[];
   /** The names of the expected files that are gone, but are older than the setting `expires_after`. */
@@ -61,7 +65,8 @@ export interface ListedView extends View, Omit<Observation, 'snapshots' | 'readi
   readonly latestRevision: number;
 }
 
-export interface ViewSettings extends Pick<View, 'retain'>, SignedFolder {
+export interface ViewSettings extends SignedFolder {
+  readonly retain: RetentionPolicy;
   /** The setting `expires_after`: the age at which a lifecycle rule or a script deletes the files. */
   readonly expiresAfterMs?: number | undefined;
 }
@@ -87,9 +92,11 @@ export function toView(
   const complete = snapshots.filter((snapshot) => !lacksManifest(snapshot));
   const present = new Set([...complete.map(({ name }) => name), ...drills]);
   const absent = expectedFiles(memory).filter((name) => !present.has(name));
+  const isUnrelated = reading.result === 'read' && isUnrelatedTo(memory, reading.catalog);
   return {
     ...listed,
     ...memory,
+    unrelated_catalog: isUnrelated ? reading.version : previous.unrelated_catalog,
     ...classifyAbsent(absent, { ...observed, ...memory }, settings, now),
     snapshots: applyCatalog(snapshots, memory),
     added,
@@ -133,17 +140,28 @@ export function verifiedNames(snapshots: readonly StoredSnapshot[], now: Date): 
   return verified.map(({ name }) => name);
 }
 
-export function findUnreadCatalog({ catalogs, catalog }: ListedView): CatalogFile | undefined {
+/** Returns the latest listed revision, if it is newer than the catalog that this node knows. */
+export function findNewerCatalog({ catalogs, catalog }: ListedView): CatalogFile | undefined {
   return catalogs.find(({ revision }) => revision > (catalog?.revision ?? 0));
 }
 
 /** Selects the snapshots that this node has uploaded, and that no catalog can list, not even an unreadable one. */
 export function selectOwnUploads(view: ListedView): readonly StoredSnapshot[] {
   const catalogued = new Set(view.catalog?.files);
-  const unreadSince = findUnreadCatalog(view)?.storedAt ?? '';
+  const catalogStoredAt = findNewerCatalog(view)?.storedAt ?? '';
   return view.snapshots.filter(
-    ({ name, stored_at, is_own_upload }) => is_own_upload && !catalogued.has(name) && stored_at > unreadSince,
+    ({ name, stored_at, is_own_upload }) =>
+      is_own_upload && !catalogued.has(name) && stored_at > catalogStoredAt,
   );
+}
+
+/** Whether a catalog has another ID than the remembered one, or a lower revision although it is newer. */
+function isUnrelatedTo(
+  { catalog: remembered }: CatalogMemory,
+  { id, revision, stored_at }: Catalog,
+): boolean {
+  if (id !== remembered?.id) return true;
+  return revision < remembered.revision && (stored_at ?? '') > (remembered.stored_at ?? '');
 }
 
 function rememberReading(
@@ -152,8 +170,7 @@ function rememberReading(
   reading: CatalogReading,
   now: Date,
 ): CatalogMemory {
-  // Without a catalog, this call only strips the fields that do not belong to a `CatalogMemory`.
-  if (reading.result !== 'read') return rememberCatalog(previous, undefined, folder);
+  if (reading.result !== 'read') return previous;
   // A catalog cannot have been stored later than it was read. A forged time in the future would otherwise
   // make all real catalogs look older.
   const isFromFuture = (reading.catalog.stored_at ?? '') > now.toISOString();

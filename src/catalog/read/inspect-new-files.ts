@@ -5,7 +5,7 @@ import { INACCESSIBLE_FILE_CODES, isInFuture, type StoredSnapshot } from '../../
 import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { readDrill } from '../../storage/snapshots/results.ts';
 import { type Comparison, checkForMassDeletion, selectSinceRestore } from '../mass-deletion/mass-deletion.ts';
-import { findUnreadCatalog, type ListedView, selectOwnUploads } from '../view.ts';
+import { findNewerCatalog, type ListedView, selectOwnUploads } from '../view.ts';
 
 export interface InspectionContext {
   readonly now: Date;
@@ -65,6 +65,6 @@ function rulesWithoutCatalog(view: ListedView) {
     isNew: (name: string) => name === latest?.name && !view.denied.has(name),
     pending: new Set<string>(),
     // The unreadable catalog might record that an earlier deletion was accepted.
-    acceptedAt: findUnreadCatalog(view)?.storedAt ?? view.catalog?.deletion_accepted_at ?? undefined,
+    acceptedAt: findNewerCatalog(view)?.storedAt ?? view.catalog?.deletion_accepted_at ?? undefined,
   };
 }

@@ -2,10 +2,10 @@
 // files, any break or mass deletion, and the policy. It no longer expects the snapshots that retention drops.
 
 import { isDeepStrictEqual } from 'node:util';
-import { joinKey, type KeyPrefix } from '../../base/object-key.ts';
+import { baseName } from '../../base/object-key.ts';
 import { DAY_MS, WEEK_MS } from '../../base/units.ts';
 import { KEEP_ALL, keepsEverything, type RetentionPolicy } from '../../configuration/keys/retention.ts';
-import { manifestKey, takenAt } from '../../snapshot/name.ts';
+import { takenAt } from '../../snapshot/name.ts';
 import {
   isFromOtherCluster,
   isInFuture,
@@ -33,7 +33,6 @@ import { planRetention, type RetentionPlan } from './retention.ts';
 export interface UpdateContext extends HoldContext, InspectionContext {
   readonly node: string;
   readonly destination: string;
-  readonly prefix: KeyPrefix;
   /** With a static name, there is no catalog, and any other snapshots at the destination are not ours to delete. */
   readonly hasStaticName: boolean;
   /** Whether an operator has confirmed that this node's `retain` applies right away, even if it keeps less. */
@@ -52,9 +51,12 @@ export function planUpdate(view: ListedView, inspection: Inspection, context: Up
   const next = extendCatalog(view, inspection, context);
   // The catalog stops expecting a missing snapshot when retention would have deleted it anyway.
   const missing = view.missing.filter((name) => takenAt(name));
-  const plan = planRetention({ ...next, snapshots: view.snapshots, missing, policy: next.retain }, context);
-  const catalog = withoutDropped(next, plan.remove, view);
-  const update = { ...planDeletions(view, plan, context), notCompared: inspection.notCompared };
+  const decision = planRetention(
+    { ...next, snapshots: view.snapshots, missing, policy: next.retain },
+    context,
+  );
+  const catalog = withoutDropped(next, decision.remove, view);
+  const update = { ...toUpdate(view, decision, context), notCompared: inspection.notCompared };
   if (context.hasStaticName || canSkipStoring(catalog, view, context.now)) return update;
   return { ...update, catalog, unlessStored: (memory) => ({ ...memory, unstored: toUnstored(catalog) }) };
 }
@@ -80,17 +82,19 @@ function planWithoutCatalog(
   const ownUploads = new Set(selectOwnUploads(view));
   const catalogued = new Set(remembered.files);
   const missing = view.missing.filter((name) => takenAt(name) && !catalogued.has(name));
-  const policy = view.retain ?? KEEP_ALL;
-  const plan = planRetention({ ...next, snapshots: [...ownUploads], missing, policy }, context);
+  const decision = planRetention(
+    { ...next, snapshots: [...ownUploads], missing, policy: view.retain },
+    context,
+  );
   const others = view.snapshots
     .filter((snapshot) => !ownUploads.has(snapshot))
     .map(({ name }) => ({ name, reasons: ['the catalog cannot be read'] }));
-  const update = planDeletions(view, plan, context, ownUploads);
+  const update = toUpdate(view, decision, context, ownUploads);
   const unstored = compared.length > 0 ? toUnstored(next) : view.unstored;
   return {
     ...update,
     plan: { ...update.plan, keep: [...update.plan.keep, ...others] },
-    unlessStored: (memory) => ({ ...forgetFiles(memory, plan.remove), unstored }),
+    unlessStored: (memory) => ({ ...forgetFiles(memory, decision.remove), unstored }),
   };
 }
 
@@ -111,7 +115,7 @@ function extendCatalog(
   );
   // A deletion that was recorded without access to `sys/mounts` has a UUID in place of the path.
   const recorded = losses.map((loss) => ({ ...loss, ...paths.get(loss.mount) }));
-  const retain = context.hasStaticName ? KEEP_ALL : (view.retain ?? KEEP_ALL);
+  const retain = context.hasStaticName ? KEEP_ALL : view.retain;
   return {
     ...stored,
     ...(context.isRetainConfirmed ? { retain, lower_retain: null } : recordRetain(stored, retain, node, now)),
@@ -163,11 +167,11 @@ function collectTimedPins(
   return mergeTimedPins(pins, now);
 }
 
-/** Turns the decision about `subjects` and the missing snapshots into the files to delete. */
-function planDeletions(
-  { snapshots, leftovers, missing, retain = KEEP_ALL, readError }: ListedView,
+/** Finds the files to delete for a decision about `subjects`. Such a decision also drops missing snapshots. */
+function toUpdate(
+  { snapshots, leftovers, missing, retain, readError }: ListedView,
   { keep, remove, pauseReason }: RetentionPlan,
-  { isRetainConfirmed, prefix }: UpdateContext,
+  { isRetainConfirmed }: UpdateContext,
   subjects: Iterable<StoredSnapshot> = snapshots,
 ): Update {
   const existing = new Set(Array.from(subjects, ({ name }) => name));
@@ -184,12 +188,10 @@ function planDeletions(
   const max = isRetainConfirmed ? snapshots.length : Math.max(10, Math.ceil(snapshots.length / 10));
   // A missing snapshot needs its manifest to count as verified when an operator puts it back.
   const dropped = new Set(remove);
-  const awaited = new Set(
-    missing.filter((name) => !dropped.has(name)).map((name) => manifestKey(joinKey(prefix, name))),
-  );
+  const awaited = new Set(missing.filter((name) => !dropped.has(name)).map((name) => `${name}.json`));
   // Without read permission, it is impossible to confirm that a snapshot is gone, so its leftover files stay.
-  const unneeded = readError ? [] : leftovers.filter((key) => !awaited.has(key));
-  return { plan, deletions: { snapshots: plan.remove, max, leftovers: unneeded } };
+  const unneeded = readError ? [] : leftovers.filter((key) => !awaited.has(baseName(key)));
+  return { plan, toDelete: { snapshots: plan.remove, max, leftovers: unneeded } };
 }
 
 /**

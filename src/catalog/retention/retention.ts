@@ -5,7 +5,7 @@
 // - `recorded-retain.ts` says which policy applies, because a lower `retain` has to wait.
 // - `rules.ts` applies the policy: `last`, `daily` and so on.
 // - `holds.ts` has every other reason to keep a snapshot, and the reasons to pause retention altogether.
-// - `plan.ts` works out the next catalog, and limits the deletions of one run.
+// - `plan.ts` works out the next catalog, limits the deletions of one run, and finds leftover manifests.
 //
 // `cluster/jobs/retention-job.ts` starts this after each snapshot, and `catalog/commit.ts` carries out the plan.
 

@@ -4,7 +4,7 @@ import { withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
 import { intervalMs } from '../../base/time/schedule.ts';
 import { describeBreak } from '../../catalog/breaks.ts';
-import { commit, type DeletionResult } from '../../catalog/commit.ts';
+import { type CommitContext, commit, type DeletionResult } from '../../catalog/commit.ts';
 import { inspectNewFiles } from '../../catalog/read/inspect-new-files.ts';
 import { readView } from '../../catalog/read/read-view.ts';
 import { planUpdate, type Update } from '../../catalog/retention/plan.ts';
@@ -114,19 +114,19 @@ export async function runRetention(
   const { name } = destination.storage;
   const log = cluster.log.child({ destination: name });
   const plan = createPlanner(cluster, destination, state, isRetainConfirmed, signal);
-  const { view, change, ...result } = await commit(
-    destination,
-    (view, now) => (view.readError && !record ? Promise.reject(view.readError) : plan(view, now)),
-    {
-      previous: viewOf(state, name),
-      clusterId: cluster.id ?? state.vault.id,
-      clock: cluster.clock,
-      log,
-      remember: (change) => record?.(name, (known) => withMemory(known, change(known))),
-    },
-    signal,
-  );
-  logExtraRetention(log, view, change);
+  const planAndLog = async (view: ListedView, now: Date) => {
+    if (view.readError && !record) throw view.readError;
+    const update = await plan(view, now);
+    return { ...update, onStored: () => logExtraRetention(log, view, update) };
+  };
+  const context: CommitContext = {
+    previous: viewOf(state, name),
+    clusterId: cluster.id ?? state.vault.id,
+    clock: cluster.clock,
+    log,
+    remember: (changeMemory) => record?.(name, (known) => withMemory(known, changeMemory(known))),
+  };
+  const { change, ...result } = await commit(destination, planAndLog, context, signal);
   return { ...result, pauseReason: change.plan.pauseReason };
 }
 
@@ -170,7 +170,6 @@ function createPlanner(
       clusterId,
       node: cluster.node,
       destination: name,
-      prefix: destination.prefix,
       isRetainConfirmed,
       hasStaticName: destination.staticName !== undefined,
       everyMs: intervalMs(destination.rule, now),
@@ -191,8 +190,7 @@ function logExtraRetention(
   { catalog: previous }: ListedView,
   { catalog, notCompared = [] }: Update,
 ): void {
-  if (!catalog) return;
-  const { breaks, lower_retain } = catalog;
+  const { breaks = [], lower_retain } = catalog ?? {};
   if (lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at) {
     const { retain, applies_at } = lower_retain;
     const advice = 'to apply it now, run "vault-snapshotd prune"';

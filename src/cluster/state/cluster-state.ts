@@ -128,6 +128,8 @@ const DestinationStateSchema = v.object({
    * When a listing first found that a file is missing. The field is removed once no file is missing any more.
    */
   missing_since: v.optional(DateString),
+  /** The last known time before the most recent loss of a snapshot. */
+  last_loss_after: v.optional(DateString),
   /**
    * Whether the last verification skipped a snapshot at this destination, because the snapshot is in an
    * archive tier.

@@ -112,11 +112,15 @@ export function applyListing(
   const drills = [destination, { last_drill: listing.lastDrill }].filter(
     ({ last_drill }) => last_drill && last_drill.at <= toTime(now.getTime() + MAX_CLOCK_SKEW_MS),
   );
+  const wasMissing = new Set(destination.missing);
+  const hasNewLoss = missing.some((name) => takenAt(name) && !wasMissing.has(name));
   const listed = {
     ...destination,
     listed_at,
     snapshots,
     missing,
+    last_loss_after: hasNewLoss ? (lastCheckedAt(destination) ?? listed_at) : destination.last_loss_after,
+    unrelated_catalog: listing.unrelated_catalog,
     has_more: listing.truncatedBefore !== undefined,
     // With a static name, each run overwrites the only snapshot, which briefly has no valid manifest. Keep
     // the previous value of `last` during that moment.
@@ -137,6 +141,11 @@ export function applyListing(
   };
   const merged = rememberFiles(rememberCatalog(destination, catalog, folder), listing.added);
   return withMemory(listed, { ...merged, catalog_version });
+}
+
+/** A restart resets `listed_at` to 1970, so the latest snapshot of the saved state stands in for it. */
+function lastCheckedAt({ listed_at, last }: DestinationState): Time | undefined {
+  return listed_at && listed_at > toTime(0) ? listed_at : last?.taken_at;
 }
 
 /**

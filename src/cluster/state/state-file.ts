@@ -106,7 +106,7 @@ function toSavedState(fullState: ClusterState) {
   return {
     ...state,
     vault: savedVault,
-    destinations: destinations.map(({ reachable_since: __, listed_at, ...destination }) => ({
+    destinations: destinations.map(({ reachable_since, verifications, listed_at, ...destination }) => ({
       ...destination,
       // Save a constant instead of the real time. The next process only needs to know that a listing has ever
       // succeeded, because it lists the destination again in any case.

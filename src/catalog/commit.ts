@@ -18,7 +18,7 @@ import { storeCatalog } from './store-catalog.ts';
 import type { ListedView, View } from './view.ts';
 
 /** What retention or `accept` has planned for a destination. */
-export interface Change {
+export interface PlannedChange {
   readonly catalog?: Catalog;
   /** What this node has to remember itself if there is no catalog to store, or if storing it fails. */
   readonly unlessStored?: MemoryChange;
@@ -61,7 +61,7 @@ const MAX_ATTEMPTS = 3;
  * Reads the destination, plans a change, and carries it out. Starts again if another node has stored a catalog in
  * between. Rejects if the catalog cannot be stored.
  */
-export async function commit<Planned extends Change>(
+export async function commit<Planned extends PlannedChange>(
   folder: CataloguedFolder,
   plan: (view: ListedView, now: Date) => Planned | Promise<Planned>,
   context: CommitContext,
@@ -84,7 +84,7 @@ export async function commit<Planned extends Change>(
 async function carryOut(
   folder: CataloguedFolder,
   view: ListedView,
-  { catalog, unlessStored, toDelete, onStored }: Change,
+  { catalog, unlessStored, toDelete, onStored }: PlannedChange,
   { clock, log, remember, isLastAttempt }: CommitContext & { readonly isLastAttempt: boolean },
   signal: AbortSignal,
 ): Promise<DeletionResult> {

@@ -12,7 +12,7 @@ import {
 } from '../../snapshot/stored-snapshot.ts';
 import { BREAK_WINDOW_MS, hasTooManyBreaks, recentBreaks } from '../breaks.ts';
 import { type Catalog, mergeTimedPins, type TimedPin } from '../catalog.ts';
-import { applyPolicy, type Candidate, type PolicyContext } from './rules.ts';
+import { applyPolicy, type PolicyContext, type RankedSnapshot } from './rules.ts';
 
 export interface Hold {
   readonly name: string;
@@ -81,7 +81,7 @@ function isSharedWithOtherCluster(
 /** Returns the holds on the snapshots that count toward the policy. */
 export function findHolds(
   subject: RetentionSubject,
-  counted: readonly Candidate[],
+  counted: readonly RankedSnapshot[],
   context: HoldContext,
 ): readonly Hold[] {
   return [
@@ -120,7 +120,7 @@ export function findPins({ pins, losses }: Pick<Catalog, 'pins' | 'losses'>, now
  */
 function holdAroundBreaks(
   { breaks, policy }: RetentionSubject,
-  latestFirst: readonly Candidate[],
+  latestFirst: readonly RankedSnapshot[],
   { now, everyMs }: HoldContext,
 ): readonly Hold[] {
   const holds = new Map<string, Hold>();
@@ -143,7 +143,7 @@ const TIME_TO_ALERT_MS = 2 * MINUTE_MS;
  * displace it, and the problem would disappear before its alert is sent.
  */
 function holdUntilReported(
-  candidates: readonly Candidate[],
+  candidates: readonly RankedSnapshot[],
   { now, everyMs = 0 }: HoldContext,
 ): readonly Hold[] {
   const minAgeMs = Math.max(2 * everyMs, TIME_TO_ALERT_MS);
@@ -159,7 +159,10 @@ function holdUntilReported(
  * Holds a new snapshot for an hour if its manifest, which might pin it, can still be on its way. `copy` stores
  * that after the snapshot, and some services date an object from the start of its upload.
  */
-function holdUntilManifestArrives(candidates: readonly Candidate[], { now }: HoldContext): readonly Hold[] {
+function holdUntilManifestArrives(
+  candidates: readonly RankedSnapshot[],
+  { now }: HoldContext,
+): readonly Hold[] {
   const isNew = ({ stored_at }: StoredSnapshot) => Math.abs(now.getTime() - Date.parse(stored_at)) < HOUR_MS;
   return candidates
     .filter(({ snapshot }) => snapshot && lacksManifest(snapshot) && isNew(snapshot))
@@ -168,7 +171,7 @@ function holdUntilManifestArrives(candidates: readonly Candidate[], { now }: Hol
 
 /** Holds the snapshots that are missing at another destination, so that `copy` can still get them from here. */
 function holdForOtherDestinations(
-  candidates: readonly Candidate[],
+  candidates: readonly RankedSnapshot[],
   { missingAt }: HoldContext,
 ): readonly Hold[] {
   return candidates

@@ -22,7 +22,7 @@ import {
   type TimedPin,
   toFileList,
 } from '../catalog.ts';
-import type { Change } from '../commit.ts';
+import type { PlannedChange } from '../commit.ts';
 import { expectedFiles, findingsOf, forgetFiles, toUnstored } from '../memory.ts';
 import type { Inspection, InspectionContext } from '../read/inspect-new-files.ts';
 import { type ListedView, selectOwnUploads, verifiedNames } from '../view.ts';
@@ -39,7 +39,7 @@ export interface UpdateContext extends HoldContext, InspectionContext {
   readonly isRetainConfirmed: boolean;
 }
 
-export interface Update extends Change {
+export interface Update extends PlannedChange {
   /** What to keep and delete, among the snapshots that are there. */
   readonly plan: RetentionPlan;
   /** The snapshots that could not be compared with the latest snapshot, because a manifest is unreadable. */

@@ -46,7 +46,7 @@ const RANK = {
 } as const;
 type Rank = (typeof RANK)[keyof typeof RANK];
 
-export interface Candidate {
+export interface RankedSnapshot {
   readonly name: string;
   readonly takenMs: number;
   readonly rank: Rank;
@@ -61,8 +61,8 @@ type Reasons = ReadonlyMap<string, readonly string[]>;
 export function toCandidates(
   snapshots: readonly StoredSnapshot[],
   missing: readonly string[],
-): readonly Candidate[] {
-  const candidates = new Map<string, Candidate>();
+): readonly RankedSnapshot[] {
+  const candidates = new Map<string, RankedSnapshot>();
   for (const snapshot of snapshots) {
     const { name, taken_at } = snapshot;
     candidates.set(name, { name, takenMs: Date.parse(taken_at), rank: rankOf(snapshot), snapshot });
@@ -88,7 +88,7 @@ function rankOf(snapshot: StoredSnapshot): Rank {
  * can. The order of the rounds only decides which reasons are shown.
  */
 export function applyPolicy(
-  latestFirst: readonly Candidate[],
+  latestFirst: readonly RankedSnapshot[],
   policy: RetentionPolicy,
   context: PolicyContext,
 ): Reasons {
@@ -128,12 +128,12 @@ const CALENDAR_RULES = [
 ] as const;
 
 function applyRules(
-  latestFirst: readonly Candidate[],
+  latestFirst: readonly RankedSnapshot[],
   policy: RetentionPolicy,
   { now, everyMs }: PolicyContext,
 ): Reasons {
   const reasons = new Map<string, readonly string[]>();
-  const keep = (kept: readonly Candidate[], reason: string) => {
+  const keep = (kept: readonly RankedSnapshot[], reason: string) => {
     for (const { name } of kept) reasons.set(name, [...(reasons.get(name) ?? []), reason]);
   };
 
@@ -164,12 +164,12 @@ function applyRules(
  * clock cannot make all snapshots too old at once.
  */
 function selectWithin(
-  latestFirst: readonly Candidate[],
+  latestFirst: readonly RankedSnapshot[],
   withinMs: number,
   now: Date,
   everyMs: number | undefined,
-): readonly Candidate[] {
-  const selected: Candidate[] = [];
+): readonly RankedSnapshot[] {
+  const selected: RankedSnapshot[] = [];
   let ageMs = 0;
   let laterMs = now.getTime();
   for (const candidate of latestFirst) {

@@ -1137,9 +1137,12 @@ describe('a "retain" that keeps less', () => {
   });
 
   it.each([
-    { when: 'a standby keeps more', standbyRule: keepLast(3), count: 3 },
-    { when: 'the standby agrees', standbyRule: keepLast(1), count: 1 },
-  ])('leaves $count snapshots after two days on the leader if $when', async ({ standbyRule, count }) => {
+    { when: 'a standby keeps more', standbyRule: keepLast(3), topics: ['lower_retain'] },
+    { when: 'the standby agrees', standbyRule: keepLast(1), topics: [] },
+  ])('applies after two days on the leader, with the problems $topics if $when', async ({
+    standbyRule,
+    topics,
+  }) => {
     const { aws, leader, standby } = await createCluster(keepLast(3));
     await runDaemons([leader], 2.5 * HOUR_MS);
     Object.assign(leader.cluster.destinations[0]!, keepLast(1));
@@ -1147,8 +1150,8 @@ describe('a "retain" that keeps less', () => {
     await runDaemons([leader, standby], 2 * DAY_MS);
     expect(snapshotNamesIn(aws)).toHaveLength(3);
     await runDaemons([leader, standby], 2 * HOUR_MS);
-    expect(snapshotNamesIn(aws)).toHaveLength(count);
-    expect([leader, standby].map(topicsOf)).toEqual([[], []]);
+    expect(snapshotNamesIn(aws)).toHaveLength(1);
+    expect([leader, standby].map(topicsOf)).toEqual([[], topics]);
   });
 
   it('deletes all that it no longer keeps in one run, once an operator has confirmed it', async () => {
@@ -1192,7 +1195,9 @@ describe('a clone', () => {
       {},
       NEVER_ABORTED,
     );
-    const reasons = [expect.stringMatching(/^from before a break in the history, kept until 2026-03-03T13:31/)];
+    const reasons = [
+      expect.stringMatching(/^from before a break in the history, kept until 2026-03-03T13:31/),
+    ];
     expect(plan.keep.slice(-2)).toEqual(original.toReversed().map((name) => ({ name, reasons })));
 
     for (let turn = 0; turn < 3; turn++) {

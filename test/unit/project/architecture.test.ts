@@ -125,7 +125,8 @@ describe('the architecture', () => {
 
   it('only stores a catalog or deletes a snapshot in catalog/commit.ts', () => {
     const users = filesWith(/(?<!function )\b(storeCatalog|snapshotFileKeys)\(/, src);
-    expect(users).toEqual(['src/catalog/commit.ts']);
+    // A destination with a static name has no catalog. A new snapshot there replaces the previous one.
+    expect(users.sort()).toEqual(['src/catalog/commit.ts', 'src/storage/snapshots/store-snapshot.ts']);
   });
 
   it('only uses `process` in main.ts', () => {

@@ -119,6 +119,8 @@ export class Rules implements Observer {
     if (this.#breaks.mustKeep(host, destination, name))
       this.#cluster.violate(`${subject}: ${host.name} deletes ${name}, which "retain" kept before a break`);
 
+    // "If new snapshots stop, so do the deletions." That is about the daemon: `prune` deletes right away.
+    if (host.pruning.has(destination)) return;
     const arrivedMs = snapshots[0]?.storedMs ?? 0;
     // While Vault was silent, retention had to wait.
     const hasWaited = this.#cluster.faultsWithin(HOUR_MS, `vault${host.hostIndex}`).length > 0;

@@ -51,6 +51,8 @@ export class SimulatedHost {
   startedMs = START_MS;
   stoppedMs = START_MS;
   /** The state directory of the current process. */
+  /** The destinations at which an operator is running `prune` on this host. */
+  readonly pruning = new Set<string>();
   #directory: string;
   #disk: Objects = new Map();
   #reloaded: { readonly atMs: number; readonly from: SimulationSettings } | undefined;
@@ -141,7 +143,12 @@ export class SimulatedHost {
   /** Runs `vault-snapshotd prune --yes`, which applies this host's `retain` right away. */
   async prune(destination: string): Promise<void> {
     this.#cluster.retainHistoryAt(this, destination).use(this.settings, true);
-    await this.#daemon?.prune(destination);
+    this.pruning.add(destination);
+    try {
+      await this.#daemon?.prune(destination);
+    } finally {
+      this.pruning.delete(destination);
+    }
   }
 
   /** Whether nothing has disturbed its daemon for this long, including a new leader or configuration. */

@@ -11,6 +11,7 @@ import type { GeneralSettings } from '../../configuration/keys/keys.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
 
 import { limitConnections } from './limit-connections.ts';
+import { SingleRequest } from './single-request.ts';
 
 const ADDRESS_ADVICE =
   'another program uses the port, or the address does not belong to this host: change "listen"';
@@ -18,7 +19,10 @@ const FILES_ADVICE = "check that both files are PEM, belong together, and can be
 
 const IDLE_TIMEOUT_MS = 30_000;
 
-/** The number of connections is limited, because each one needs memory. */
+/**
+ * This limit bounds the memory that clients can use, because each connection holds at most one request and one
+ * response. Node limits the headers of a request to 16 KiB, and the time to send them to a minute.
+ */
 const MAX_CONNECTIONS = 500;
 
 /**
@@ -31,7 +35,14 @@ export async function startServer(
   certificate: SecureContextOptions | undefined,
   handle: RequestListener,
 ): Promise<() => void> {
-  const server = certificate ? createTlsServer(certificate, handle) : createServer(handle);
+  const options = { IncomingMessage: SingleRequest };
+  const server = certificate ? createTlsServer({ ...options, ...certificate }) : createServer(options);
+  server.on('request', (request, response) => {
+    response.setHeader('connection', 'close');
+    // No request has a meaningful body, so discard it instead of buffering it.
+    request.resume();
+    handle(request, response);
+  });
   server.timeout = IDLE_TIMEOUT_MS;
   // At the connection limit, the control server (`owner`) refuses new connections. Unlike the public server,
   // it must not close old connections, because their commands might still be waiting for a snapshot.

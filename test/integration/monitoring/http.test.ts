@@ -1,6 +1,7 @@
 // Tests the daemon's HTTP service over real sockets: the private socket that commands use, and the "listen"
 // address for the status page and the metrics.
 
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { mkdir, readFile, rename, stat, writeFile } from 'node:fs/promises';
 import { type IncomingMessage, type OutgoingHttpHeaders, type RequestOptions, request } from 'node:http';
@@ -333,6 +334,40 @@ describe('the "listen" address', () => {
     await until('the limit to be reached', async () => idleSockets.some(({ closed }) => closed));
     slowClient.write('GET /-/healthy HTTP/1.0\r\n\r\n');
     expect(await text(slowClient)).toMatch(/^HTTP\/1.1 200 /);
+  });
+});
+
+describe.each(['port', 'socket'])('a connection to the %s', (kind) => {
+  async function openConnection(): Promise<Socket> {
+    const { http, loopbackSettings, port, socketPath } = await createService();
+    await http.serve(loopbackSettings);
+    return kind === 'port' ? connect(port, '127.0.0.1') : connect(socketPath);
+  }
+
+  // Node responds to the last two by itself, but keeps them in memory like any other request.
+  it.each([
+    ['ordinary requests', 'GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n'],
+    ['HTTP/1.0', 'GET /metrics HTTP/1.0\r\nConnection: keep-alive\r\n\r\n'],
+    ['no host name', 'GET /metrics HTTP/1.1\r\n\r\n'],
+    ['an unknown expectation', 'GET /metrics HTTP/1.1\r\nHost: localhost\r\nExpect: more\r\n\r\n'],
+  ])('ends after the first of many pipelined requests: %s', async (_, pipelinedRequest) => {
+    let parsedRequests = 0;
+    const count = () => void parsedRequests++;
+    subscribe('http.server.request.start', count);
+    onTestFinished(() => void unsubscribe('http.server.request.start', count));
+
+    const socket = (await openConnection()).on('error', () => undefined);
+    socket.resume().end(pipelinedRequest.repeat(500));
+    await until('the connection to be closed', async () => socket.closed);
+    expect(parsedRequests).toBe(1);
+  });
+
+  it('tells the client not to reuse it, and does not wait for a body', async () => {
+    const socket = await openConnection();
+    socket.write('GET /-/healthy HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000000\r\n\r\n');
+    const [response] = await once(socket, 'data');
+    expect(String(response)).toMatch(/^HTTP\/1.1 200 .*connection: close/is);
+    await until('the connection to be closed', async () => socket.closed);
   });
 });
 

@@ -78,6 +78,6 @@ function isPem(text: string): boolean {
 }
 
 function tlsFileError(key: string, message: string, cause?: unknown): SnapshotError {
-  const advice = `set "tls.${key}" to a PEM file that the daemon's user can read`;
+  const advice = `set "tls.${key}" to a PEM file that the daemon's user can read, in a directory that it can enter`;
   return new SnapshotError('vault_tls', `tls.${key}: ${message}`, { cause, advice });
 }

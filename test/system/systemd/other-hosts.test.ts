@@ -64,6 +64,8 @@ it('verifies a snapshot in S3 with the watcher unit', async () => {
   const config = '/etc/vault.d/watch.json';
   await writeAsRoot(config, JSON.stringify({ frequency: '1h', aws_storage }));
   await system.must('sh', '-c', `chgrp vault-snapshotd ${config} && chmod 0640 ${config}`);
+  // The unit has to open the directory by itself, because no daemon runs on this host.
+  await system.must('chmod', '0750', '/etc/vault.d');
   await system.must('vault-snapshotd', 'watch', '--once', '--config', config);
   const { code } = await system.run('systemctl', 'enable', '--now', unit);
   onTestFinished(async () => void (await system.must('systemctl', 'stop', unit)));

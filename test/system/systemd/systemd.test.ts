@@ -265,6 +265,71 @@ describe("the unit's hardening", () => {
   });
 });
 
+describe("Vault's directory", () => {
+  const PRIVATE_CONFIG = '/etc/vault-snapshotd/snapshot.json';
+  const shell = (script: string) => fixture.system.must('sh', '-ec', script);
+
+  /** Replaces /etc/vault.d with a directory that has no ACL from other tests. All users can read its new files. */
+  async function recreateDirectory(mode: string): Promise<void> {
+    await fixture.prepare();
+    await shell(`mv /etc/vault.d /etc/vault.d.saved; install -d -m ${mode} /etc/vault.d; cd /etc/vault.d
+      cat ../vault.d.saved/secret-id >secret-id; cat ../vault.d.saved/snapshot.json >snapshot.json
+      for file in vault.hcl vault.env ca.pem; do echo content >$file; done
+      chmod 0644 *; chown -R nobody: .`);
+    onTestFinished(async () => {
+      await shell(`rm -rf /etc/vault.d ${PRIVATE_CONFIG}; mv /etc/vault.d.saved /etc/vault.d`);
+    });
+  }
+
+  /** Restarts the daemon, and returns the files in /etc/vault.d that it can read. */
+  async function listReadableFiles(): Promise<string> {
+    await shell(`systemctl reset-failed; systemctl restart ${UNIT}`);
+    const asDaemon = `nsenter --mount --target ${await fixture.property('MainPID')} setpriv --reuid ${UNIT} --regid ${UNIT} --clear-groups`;
+    return await shell(`cd /etc/vault.d; ${asDaemon} grep -ls content $PWD/vault.* $PWD/ca.pem || true`);
+  }
+
+  it('stays closed until the configuration is there', async () => {
+    await recreateDirectory('0750');
+    await shell(`install -m 0640 -g ${UNIT} ${CONFIG} ${PRIVATE_CONFIG}; mv ${CONFIG} ${CONFIG}.later`);
+    await fixture.dropIn(['[Service]', ...OPERATOR_LINES], `${UNIT}-once.service`);
+    // Each boot runs systemd-tmpfiles.
+    await shell(
+      `systemd-tmpfiles --create vault-snapshotd.conf; ${UNIT} check; systemctl start ${UNIT}-once`,
+    );
+    expect(await listReadableFiles()).toBe('');
+
+    // The daemon ignores this file as long as it has the other one.
+    await shell(`mv ${CONFIG}.later ${CONFIG}`);
+    expect(await listReadableFiles()).toBe('');
+
+    await shell(`rm ${PRIVATE_CONFIG}`);
+    expect(await listReadableFiles()).toBe('/etc/vault.d/ca.pem\n');
+  });
+
+  it.each([
+    ['is open to all users', 'chmod 0755 /etc/vault.d'],
+    ["belongs to the daemon's group", `chgrp -R ${UNIT} /etc/vault.d; chmod 0640 /etc/vault.d/*`],
+    [
+      'was opened by version 2.2.0',
+      `echo 'a+ /etc/vault.d - - - - u:${UNIT}:x' | systemd-tmpfiles --create -`,
+    ],
+  ])('shows a certificate, but neither vault.hcl nor vault.env, if it %s', async (_, open) => {
+    await recreateDirectory('0750');
+    await shell(`install -m 0640 -g ${UNIT} ${CONFIG} ${PRIVATE_CONFIG}; rm ${CONFIG}; ${open}`);
+    expect(await listReadableFiles()).toBe('/etc/vault.d/ca.pem\n');
+  });
+
+  it('is named as the reason if the daemon cannot reach a certificate in it', async () => {
+    await recreateDirectory('0750');
+    await fixture.configure({ addr: 'https://127.0.0.1:1', tls: { ca_cert: '/etc/vault.d/ca.pem' } });
+    await shell(`install -m 0640 -g ${UNIT} ${CONFIG} ${PRIVATE_CONFIG}; rm ${CONFIG}`);
+    const { stdout, stderr } = await fixture.system.run(UNIT, 'check');
+    expect(stdout + stderr).toMatch(
+      /\/etc\/vault.d\/ca.pem: permission denied.*in a directory that it can enter/s,
+    );
+  });
+});
+
 describe("the timer's unit", () => {
   it('does not stop the daemon if it is started manually', async () => {
     await fixture.startFresh();

@@ -1,7 +1,7 @@
 // Tests that the daemon's Vault credentials appear nowhere, neither during a run nor after it. The same goes
 // for the unseal keys and the secrets that a recovery decrypts.
 
-import { readFile } from 'node:fs/promises';
+import { readFile, rename } from 'node:fs/promises';
 import { expect, it } from 'vitest';
 import { SnapshotProxy } from '../support/fakes/vault/snapshot-proxy.ts';
 import { createProgramFixture, sharedVault } from '../support/fixtures/program-fixture.ts';
@@ -52,9 +52,17 @@ it('reveals neither a recovered secret nor an unseal key in output, logs or file
   expect(leaksIn(outputs, [value, ...vault.keys])).toEqual([]);
 });
 
-it('ignores DEBUG, with which libraries would print their requests', async () => {
+it.each([
+  ['DEBUG', '*'],
+  ['NODE_DEBUG', '*'],
+  ['LOG_TOKENS', '1'],
+  ['LOG_STREAM', '1'],
+])('ignores %s, with which Node or a library would print what it handles', async (name, value) => {
   const fixture = await createProgramFixture(vault.address, role);
-  const { code, stdout, stderr } = await runProgram(['--once', '--config', fixture.config], { DEBUG: '*' });
+  // A JSON file is also valid YAML.
+  const config = fixture.config.replace(/json$/, 'yaml');
+  await rename(fixture.config, config);
+  const { code, stdout, stderr } = await runProgram(['--once', '--config', config], { [name]: value });
   expect(code).toBe(0);
   expect(stderr).not.toContain('node-vault');
   expect(leaksIn({ stdout, stderr }, [role.secretId, role.roleId])).toEqual([]);

@@ -24,7 +24,7 @@ import { openWithoutLinks, type PathStep, walkPath } from './walk-path.ts';
 /** The users whose files are trusted. */
 export type TrustedUsers = { readonly ids: ReadonlySet<number>; readonly isInPod: boolean } | 'everyone';
 
-export function trustedUsersOf({ uid, env }: Pick<Host, 'uid' | 'env'>): TrustedUsers {
+export function trustedUsersOf({ uid, env }: Pick<Host, 'uid' | 'env'>): Exclude<TrustedUsers, 'everyone'> {
   return {
     ids: new Set([0, uid, Number(env.SUDO_UID ?? uid)]),
     isInPod: Boolean(env.KUBERNETES_SERVICE_HOST),

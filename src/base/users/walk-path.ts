@@ -66,8 +66,8 @@ export async function openWithoutLinks(realPath: string, flags = fileFlags.O_NON
   return await inRealDirectory(realPath, (path) => open(path, flags | fileFlags.O_NOFOLLOW));
 }
 
-/** Linux's flag O_PATH, with which a directory can be opened without the permission to list it. */
-const ONLY_AS_PATH = 0o10000000;
+/** Linux's flag O_PATH, which also opens a socket, or a directory without the permission to list it. */
+export const ONLY_AS_PATH = 0o10000000;
 
 /**
  * Calls `use` with a path to the same file, whose directories nobody can replace with links. Node has no `openat`,

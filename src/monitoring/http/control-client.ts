@@ -1,9 +1,12 @@
+import { constants, type FileHandle, open } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { IdleTimeout } from '../../base/async/timeout.ts';
 import { isFileSystemError } from '../../base/file-system.ts';
 import { readText, sendRequest } from '../../base/http/client.ts';
 import { FaultSchema, tryParse } from '../../base/schema.ts';
+import { isRootProcess } from '../../base/users/path-owner.ts';
+import { ONLY_AS_PATH } from '../../base/users/walk-path.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
 
 const IDLE_TIMEOUT_MS = 10_000;
@@ -39,9 +42,11 @@ export async function sendControlRequest(
   const request = { method, url: new URL(path, 'http://localhost') };
   let response: unknown;
   try {
-    const { status, body } = await idleTimeout.step(() =>
-      sendRequest(request, { socketPath }, idleTimeout.signal),
-    );
+    const { status, body } = await idleTimeout.step(async () => {
+      await using socket = (await isRootProcess()) ? await openSocketFile(socketPath) : undefined;
+      const route = { socketPath: socket ? `/proc/self/fd/${socket.fd}` : socketPath };
+      return await sendRequest(request, route, idleTimeout.signal);
+    });
     const { text, isComplete } = await readText({ body: idleTimeout.each(body) }, MAX_RESPONSE_BYTES);
     if (!isComplete) throw new SnapshotError('no_daemon', `${socketPath}: the response is too large`);
     if (status !== 200) throw new SnapshotError('no_daemon', `${socketPath}: status ${status}`);
@@ -58,4 +63,17 @@ export async function sendControlRequest(
   const failure = tryParse(FailureResponse, response);
   if (!failure) return response;
   throw SnapshotError.from(failure.error);
+}
+
+/**
+ * Opens the file of a socket, so that root can connect to exactly this file. The daemon's user could otherwise
+ * replace it with a link at any moment, and send root's request to another service.
+ */
+async function openSocketFile(path: string): Promise<FileHandle> {
+  const file = await open(path, ONLY_AS_PATH | constants.O_NOFOLLOW);
+  if (!(await file.stat()).isSymbolicLink()) return file;
+  await file.close();
+  throw new SnapshotError('no_daemon', `${path}: root does not follow a link to a socket`, {
+    advice: 'find out who has created the link, remove it, and restart the daemon',
+  });
 }

@@ -97,3 +97,17 @@ describe('a write-only SAS token', () => {
     expect(manifest).toMatchObject({ archive_sha256: sha256 });
   });
 });
+
+it.each(['AZURE_LOG_LEVEL', 'TYPESPEC_RUNTIME_LOG_LEVEL'])('prints no requests with %s', async (variable) => {
+  const account_key = new URL(await createSasUrl('cwrld')).search;
+  const azure_storage = { container_name: container, endpoint: azurite.endpoint, account_key };
+  const fixture = await createProgramFixture(vault.address, role, {
+    local_storage: undefined,
+    azure_storage,
+  });
+  const { code, stdout, stderr } = await runProgram(['list', '--config', fixture.config], {
+    [variable]: 'verbose',
+  });
+  expect(code).toBe(0);
+  expect(stdout + stderr).not.toMatch(/sig=|azure:|ts-http-runtime/);
+});

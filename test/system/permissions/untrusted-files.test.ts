@@ -1,7 +1,7 @@
 // Runs the real program as root, with files that other users can change. See also attempts.test.ts.
 
 import { execFile, spawn } from 'node:child_process';
-import { hash } from 'node:crypto';
+import { generateKeyPairSync, hash } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { chmod, chown, lchown, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises';
@@ -984,4 +984,42 @@ it('works as root if the user "vault" owns /etc/vault.d, and recovers after the 
   expect((await node.request('GET', 'app/db', undefined, node.rootToken)).json.data).toEqual({
     password: 'old',
   });
+});
+
+describe('a signing key that "init" finds', () => {
+  const KEY = generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }).toString();
+
+  it.each([
+    ['the key and its directory', 'theirs', OTHER_USER],
+    ['the directory', 'theirs', 0],
+    ['the key', 'own', OTHER_USER],
+  ])('is refused if another user owns %s', async (_, directory, keyOwner) => {
+    const { home, write, runCommand } = await createFixture();
+    const key = await write(`${directory}/snapshot-signing-key`, KEY);
+    await chown(key, keyOwner, keyOwner);
+    const output = await runCommand([...BUNDLE_COMMAND, 'init', 'local', '--out', join(home, directory)]);
+    expect(output).toContain(`${key}: another user can change it (refused)`);
+    expect(await readdir(dirname(key))).toEqual(['snapshot-signing-key']);
+  });
+
+  it('is kept if it belongs to the user who has called sudo', async () => {
+    const { theirs, write, runCommand } = await createFixture();
+    const key = await write('theirs/snapshot-signing-key', KEY);
+    await runCommand([...BUNDLE_COMMAND, 'init', 'local', '--out', theirs], { SUDO_UID: String(OTHER_USER) });
+    expect(await readdir(theirs)).toContain('snapshot.json');
+    expect(await readFile(key, 'utf8')).toBe(KEY);
+  });
+});
+
+it("does not follow a link from the daemon's socket to one of root's", async () => {
+  const { home, theirs, write, link, run, destination } = await createFixture();
+  let requestCount = 0;
+  const rootsService = createServer((_, response) => response.end(String(++requestCount)));
+  await once(rootsService.listen(join(home, 'root.sock')), 'listening');
+  onTestFinished(() => void rootsService.close());
+  const socket = await link(join(home, 'root.sock'), 'theirs/status.sock');
+
+  const output = await run('status', await write('snapshot.json', { spool_path: theirs, ...destination }));
+  expect(requestCount).toBe(0);
+  expect(output).toContain(`${socket}: root does not follow a link to a socket`);
 });

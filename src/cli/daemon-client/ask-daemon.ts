@@ -35,8 +35,11 @@ export async function askDaemon<Response>(
   return await sendToFirstSocket(request, directories, kind, context.stop);
 }
 
-/** Returns the directories in which a daemon with this value of `spool_path` might have its socket. */
-async function listDaemonDirectories(configured: string | undefined, host: Host): Promise<readonly string[]> {
+/** Returns the directories in which a daemon with this value of `spool_path` might have its socket and its state. */
+export async function listDaemonDirectories(
+  configured: string | undefined,
+  host: Host,
+): Promise<readonly string[]> {
   // The two lists only differ for root, which finds both another user's daemon and its own.
   const input = { configured, ...host };
   const directories = new Set([...listStateDirectories(input), ...(await listUsableStateDirectories(input))]);

@@ -9,16 +9,20 @@
 // - format-command.ts builds the command that a refusal suggests.
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 
+import type { Host } from '../../base/host.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
 import { openDestinations } from '../../cluster/open.ts';
+import { type HostMemory, readHostMemory } from '../../cluster/state/host-memory.ts';
 import { type ClusterConfiguration, findWorldReadableSecrets } from '../../configuration/load.ts';
 import { findStateDirectory } from '../../configuration/state-directory.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import { processesOf } from '../../snapshot/leftover.ts';
 import { SpoolDirectory } from '../../snapshot/spool.ts';
 import type { DriverDefinition } from '../../storage/contract.ts';
+import { lazily } from '../../storage/storage.ts';
 import { selectNamed } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
+import { listDaemonDirectories } from '../daemon-client/ask-daemon.ts';
 import { formatCommandFor } from './format-command.ts';
 import { askForKeys } from './key-prompt.ts';
 import { confirm } from './prompts.ts';
@@ -50,6 +54,7 @@ export async function withRecovery<Result>(
       deleted,
       spools: new SpoolDirectory(async () => stateDirectory, processesOf(host)),
       stateDirectory,
+      readHostMemory: lazily(() => readMemoryOrWarn(values.spool_path, host)),
       host,
       signal: context.stop,
       print: (line) => host.err(`${toOneLine(line)}\n`),
@@ -62,6 +67,12 @@ export async function withRecovery<Result>(
   } finally {
     for (const { storage } of [...destinations, ...deleted]) storage.close();
   }
+}
+
+async function readMemoryOrWarn(spoolPath: string | undefined, host: Host): Promise<HostMemory> {
+  const warning = 'cannot read the saved state, so a deleted snapshot might go unnoticed: run this as root';
+  const directories = await listDaemonDirectories(spoolPath, host);
+  return await readHostMemory(directories, (path) => host.err(`${path}: ${warning}\n`));
 }
 
 /**

@@ -44,14 +44,9 @@ export class SavedFile {
   async load<Schema extends v.GenericSchema>(schema: Schema): Promise<v.InferOutput<Schema> | undefined> {
     const { path, log } = this.#deps;
     let file = '';
-    const damagedError = (reason: string) =>
-      new SnapshotError('spool_failed', `${file}: is damaged: ${reason}`, { advice: 'do not edit it' });
     try {
       file = await path();
-      const json = parseJson(await unlessFileSystemHangs(file, () => readFile(file, 'utf8')));
-      const { sum, ...saved } = parse(JsonObject, json, damagedError);
-      if (sum !== checksumOf(saved)) throw damagedError('wrong checksum');
-      return parse(schema, saved, damagedError);
+      return parseSavedFile(schema, await unlessFileSystemHangs(file, () => readFile(file, 'utf8')), file);
     } catch (thrown) {
       if (!file || isFileSystemError(thrown, 'ENOENT')) return undefined;
       const error = isFileSystemError(thrown) ? toSpoolError(thrown, dirname(file)) : toSnapshotError(thrown);
@@ -91,6 +86,19 @@ export class SavedFile {
       this.#hasFailed = true;
     }
   }
+}
+
+/** Returns the content of a saved file. Throws if its checksum is wrong, or if it does not fit the schema. */
+export function parseSavedFile<Schema extends v.GenericSchema>(
+  schema: Schema,
+  text: string,
+  path: string,
+): v.InferOutput<Schema> {
+  const damagedError = (reason: string) =>
+    new SnapshotError('spool_failed', `${path}: is damaged: ${reason}`, { advice: 'do not edit it' });
+  const { sum, ...saved } = parse(JsonObject, parseJson(text), damagedError);
+  if (sum !== checksumOf(saved)) throw damagedError('wrong checksum');
+  return parse(schema, saved, damagedError);
 }
 
 async function exists(path: string): Promise<boolean> {

@@ -31,7 +31,7 @@ const SavedStateSchema = v.omit(ClusterStateSchema, [
   'leads_without_gap_since',
 ]);
 
-const StateFileSchema = v.variant('format', [
+export const StateFileSchema = v.variant('format', [
   v.object({
     format: v.literal(FORMAT),
     /** The version of this program that has saved the file. */

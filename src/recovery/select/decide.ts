@@ -30,6 +30,8 @@ export type GapKind =
   | 'being stored'
   /** A newer snapshot is recorded, but its file is gone. */
   | 'missing'
+  /** A destination has no catalog, so a deleted snapshot would leave no trace. */
+  | 'no catalog'
   /** A newer snapshot belongs to another cluster. */
   | 'other cluster'
   /** Another node or destination has, or might have, a newer snapshot. */
@@ -49,6 +51,9 @@ export type Decision =
   | { readonly action: 'use' }
   | { readonly action: 'ask' | 'refuse'; readonly gap: TimelineGap };
 
+/** A pod has nobody to ask, and must also come back from a damaged snapshot, or from a copy of the destination. */
+const TOLERATED_BY_POD: readonly GapKind[] = ['damaged', 'no catalog'];
+
 /**
  * Decides whether a snapshot can be used despite these gaps. `--before` needs no rule here, because it removes
  * everything after its time from the timeline.
@@ -58,7 +63,7 @@ export function decide(gaps: readonly TimelineGap[], circumstances: Circumstance
   if (isNamed || purpose === 'inspect' || purpose === 'dry run') return { action: 'use' };
   const gap = gaps
     .filter(mightHideData)
-    .find(({ kind }) => kind !== 'damaged' || purpose !== 'pod bootstrap');
+    .find(({ kind }) => purpose !== 'pod bootstrap' || !TOLERATED_BY_POD.includes(kind));
   if (gap === undefined) return { action: 'use' };
   return { action: canAsk ? 'ask' : 'refuse', gap };
 }

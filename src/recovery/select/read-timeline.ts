@@ -1,16 +1,14 @@
-// Collects what the destinations and Vault know about the cluster's snapshots, and builds the timeline from it.
+// Collects what the destinations, this host and Vault know about the cluster's snapshots, and builds the timeline from it.
 
-import { baseName } from '../../base/object-key.ts';
 import { pause } from '../../base/time/clock.ts';
 import { formatTime } from '../../base/units.ts';
-import type { Catalog } from '../../catalog/catalog.ts';
+import type { CatalogMemory } from '../../catalog/memory.ts';
 import { type Listing, type ListOptions, listSnapshots, MAX_SNAPSHOTS } from '../../catalog/read/listing.ts';
-import { readCatalog } from '../../catalog/read/read-catalog.ts';
-import { classifyAbsent } from '../../catalog/view.ts';
 import type { Destination } from '../../cluster/cluster.ts';
-import { formatMessage, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
-import { snapshotNameOf, takenAt } from '../../snapshot/name.ts';
-import { MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
+import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
+import { takenAt } from '../../snapshot/name.ts';
+import { isInFuture, MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
+import { readExpectedSnapshots, recallDestinations } from '../expected-snapshots.ts';
 import { readAnnouncedSnapshot } from '../live-canary.ts';
 import type { Recovery } from '../recovery.ts';
 import { findNamed, isUnsigned, openArchiveFile, type SnapshotSelector } from './candidates.ts';
@@ -92,7 +90,8 @@ async function readNamed(recovery: Recovery, name: string): Promise<Timeline> {
 
 async function listTimeline(recovery: Recovery, before: Date | undefined, limit: number): Promise<Timeline> {
   const { loaded, host, signal } = recovery;
-  // Ask Vault before the destinations. Otherwise, a snapshot that is stored in between would seem to be elsewhere.
+  // Read the destinations last. Otherwise, a snapshot that is stored in between would seem to be missing there.
+  const { memoriesOf, memoryGaps } = await recallDestinations(recovery);
   const announced = await readAnnouncedSnapshot(recovery);
   const now = host.clock.now();
   const clusterId = loaded.values.cluster.id;
@@ -101,13 +100,16 @@ async function listTimeline(recovery: Recovery, before: Date | undefined, limit:
     errors,
     blindSpots,
   } = await askDestinations(recovery, (destination) =>
-    listDestination(destination, { clusterId, before, limit }, now, signal),
+    listDestination(destination, memoriesOf(destination), { clusterId, before, limit }, now, signal),
   );
   if (errors[0] && histories.every(({ snapshots }) => snapshots.length === 0)) throw errors[0];
 
   const copies = histories.flatMap((history) => describeCopies(history, { now, clusterId }));
   const isAnnouncedHere = copies.some((copy) => copy.takenAt.toISOString() === announced?.taken_at);
-  if (announced && !isAnnouncedHere) copies.push(describeAnnounced(announced, host.hostname));
+  // Whoever can write next to the canary can forge the announcement. No real snapshot would ever be later than one
+  // from the future, so that is ignored, as on the standbys.
+  if (announced && !isAnnouncedHere && !isInFuture(announced, now))
+    copies.push(describeAnnounced(announced, host.hostname));
 
   // The timeline is only complete as far back as the shortest listing.
   const cutoffMs = Math.max(0, ...histories.map(({ truncatedBefore }) => Number(truncatedBefore ?? 0)));
@@ -115,7 +117,7 @@ async function listTimeline(recovery: Recovery, before: Date | undefined, limit:
     takenAt.getTime() >= cutoffMs && (!before || takenAt < before);
   const entries = mergeCopies(copies.filter(isInRange));
 
-  blindSpots.push(...histories.flatMap(({ catalogGap }) => catalogGap ?? []));
+  blindSpots.push(...histories.flatMap(({ catalogGap }) => catalogGap ?? []), ...memoryGaps);
   const shared = histories.filter(
     ({ destination, snapshots }) => !destination.storage.definition.isLocal && snapshots.length > 0,
   );
@@ -159,6 +161,7 @@ async function askDestinations<Result>(
 
 async function listDestination(
   destination: Destination,
+  memories: readonly CatalogMemory[],
   options: ListOptions,
   now: Date,
   signal: AbortSignal,
@@ -166,9 +169,8 @@ async function listDestination(
   const end = options.before ?? new Date(now.getTime() + MAX_CLOCK_SKEW_MS);
   const listing = await listRecent(destination, options, end, signal);
   const { snapshots, truncatedBefore } = listing;
-  const { catalog, catalogGap } = await tryReadCatalog(destination, listing, signal);
-  const missing = findMissing(destination, listing, catalog, now);
-  return { destination, snapshots, missing, truncatedBefore, catalogGap };
+  const expected = await readExpectedSnapshots(destination, listing, memories, now, signal);
+  return { destination, snapshots, truncatedBefore, ...expected };
 }
 
 /**
@@ -204,56 +206,6 @@ async function listRecent(
   // so that they are not listed twice.
   const dated = older.snapshots.filter(({ name }) => takenAt(name));
   return { ...listing, snapshots: [...kept, ...dated], truncatedBefore: older.truncatedBefore };
-}
-
-/** Returns the latest readable catalog. If a later revision is unreadable, a missing snapshot can go unnoticed. */
-async function tryReadCatalog(
-  destination: Destination,
-  listing: Listing,
-  signal: AbortSignal,
-): Promise<{ readonly catalog: Catalog | undefined; readonly catalogGap?: TimelineGap }> {
-  const reading = await readCatalog(destination, listing, { seen: [] }, signal).catch(
-    (error: unknown) => ({ result: 'unreadable', error: toExpectedError(error, signal) }) as const,
-  );
-  const catalog = reading.result === 'read' ? reading.catalog : undefined;
-  const subject = destination.storage.name;
-  // A bucket that archives every new object never has a readable catalog.
-  if (reading.result === 'unreadable' && reading.error.code === 'object_cold') return { catalog };
-  // A forged revision no longer matters once the daemon has stored a real one after it.
-  const [lastStored] = listing.catalogs.toSorted((a, b) => Date.parse(b.storedAt) - Date.parse(a.storedAt));
-  const rejected = lastStored && destination.rejectedCatalogs.get(lastStored.version);
-  const reason = reading.result === 'unreadable' ? formatMessage(reading.error, subject) : rejected?.message;
-  if (reason === undefined) return { catalog };
-
-  const advice = 'run "vault-snapshotd list", and check that no recent snapshot is missing';
-  const error = new SnapshotError('check_failed', `cannot tell whether a snapshot is missing: ${reason}`, {
-    subject,
-    advice,
-  });
-  return { catalog, catalogGap: { kind: 'unreadable', error } };
-}
-
-/** Returns the names of the recorded snapshots that are gone, except those that were meant to be deleted. */
-function findMissing(
-  destination: Destination,
-  listing: Listing,
-  catalog: Catalog | undefined,
-  now: Date,
-): readonly string[] {
-  const { snapshots, leftovers } = listing;
-  // A snapshot that a recovery has saved only gets into the catalog later, so the manifests count, too. But
-  // `accept missing` does not delete them.
-  const acceptedAt = new Date(catalog?.missing_accepted_at ?? 0);
-  const withManifest = leftovers.flatMap((key) => snapshotNameOf(baseName(key)) ?? []);
-  const names = new Set([
-    ...(catalog?.files ?? []),
-    ...withManifest.filter((name) => (takenAt(name) ?? UNKNOWN_TIME) > acceptedAt),
-  ]);
-  for (const { name } of snapshots) names.delete(name);
-  for (const name of catalog?.obsolete ?? []) names.delete(name);
-
-  const absent = [...names].filter((name) => takenAt(name));
-  return classifyAbsent(absent, { ...listing, catalog }, destination, now).missing;
 }
 
 /** Describes the latest snapshot according to Vault, which none of the destinations here has. */

@@ -1,6 +1,6 @@
 // The *timeline* has every snapshot that is known to have existed, latest first, with the reason if it cannot be
-// used. A snapshot is known from its file, from its manifest, from a catalog, or from the daemon's record in
-// Vault. Those that retention has deleted are left out. This file does no I/O.
+// used. A snapshot is known from its file, from its manifest, from a catalog, from this host's saved state, or
+// from the daemon's record in Vault. Those that retention has deleted are left out. This file does no I/O.
 
 import type { Destination } from '../../cluster/cluster.ts';
 import { type ErrorCode, SnapshotError } from '../../errors.ts';
@@ -55,8 +55,10 @@ interface DestinationHistory {
   readonly destination: Destination;
   /** The listed snapshots, latest first. */
   readonly snapshots: readonly StoredSnapshot[];
-  /** The names of the snapshots that the catalog or a manifest records, but that are not there. */
+  /** The names of the snapshots that the catalog, a manifest or this host records, but that are not there. */
   readonly missing: readonly string[];
+  /** The time of the oldest snapshot that the catalog or this host expects. Later ones must have a manifest. */
+  readonly expectedSince?: Date | undefined;
 }
 
 interface TimelineContext {
@@ -67,7 +69,7 @@ interface TimelineContext {
 
 /** Returns an entry for each copy that this destination has, or should have. */
 export function describeCopies(
-  { destination, snapshots, missing }: DestinationHistory,
+  { destination, snapshots, missing, expectedSince }: DestinationHistory,
   context: TimelineContext,
 ): TimelineEntry[] {
   const subject = destination.storage.name;
@@ -75,8 +77,9 @@ export function describeCopies(
     (snapshot) => !lacksManifest(snapshot) || snapshot.manifest,
   );
   const entries = snapshots.map((snapshot, index): TimelineEntry => {
-    // Other backup tools store no manifests.
-    const isFromEarlierTool = index > oldestWithManifest;
+    // Other backup tools store no manifests. But deleting all manifests must not turn our snapshots into theirs.
+    const isFromEarlierTool =
+      index > oldestWithManifest && (!expectedSince || new Date(snapshot.taken_at) < expectedSince);
     const isUsable =
       (snapshot.state === 'verified' || isFromEarlierTool) && !isInFuture(snapshot, context.now);
     const safetySnapshot = isSafetySnapshot(snapshot)

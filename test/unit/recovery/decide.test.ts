@@ -65,6 +65,14 @@ describe('a pod', () => {
     expect(decide(gapsOf(['truncated', 'marked']), POD)).toEqual({ action: 'use' });
   });
 
+  it('continues without a catalog, unlike a script, unless a snapshot is known to be missing', () => {
+    const gap: TimelineGap = { kind: 'no catalog', error: new SnapshotError('check_failed', 'no catalog') };
+    const missing = gapsOf([], ['raft_snapshot-1767272400000000000.snap']);
+    expect(decide([gap], POD).action).toBe('use');
+    expect(decide([gap], SCRIPT).action).toBe('refuse');
+    expect(decide([gap, ...missing], POD).action).toBe('refuse');
+  });
+
   const unreachable: TimelineGap = {
     kind: 'unreadable',
     error: new SnapshotError('storage_unavailable', 'far: unreachable'),

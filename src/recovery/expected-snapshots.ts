@@ -1,0 +1,130 @@
+// Finds out which snapshots a destination should have, so that a recovery notices those that are gone. The stored
+// catalog is not enough: an attacker can delete it, or put an old one back, and needs no signing key for that. So
+// this also uses what this host remembers, by the same rules as the daemon (`catalog/memory.ts`).
+
+import { baseName } from '../base/object-key.ts';
+import { type Catalog, toFileList } from '../catalog/catalog.ts';
+import { type CatalogMemory, expectedFiles, rememberCatalog } from '../catalog/memory.ts';
+import type { Listing } from '../catalog/read/listing.ts';
+import { readCatalog } from '../catalog/read/read-catalog.ts';
+import { classifyAbsent } from '../catalog/view.ts';
+import type { Destination } from '../cluster/cluster.ts';
+import { formatMessage, SnapshotError, toExpectedError } from '../errors.ts';
+import { snapshotNameOf, takenAt, timeOfFile } from '../snapshot/name.ts';
+import { MAX_CLOCK_SKEW_MS } from '../snapshot/stored-snapshot.ts';
+import type { Recovery } from './recovery.ts';
+import type { GapKind, TimelineGap } from './select/decide.ts';
+
+const NO_MEMORY: CatalogMemory = { seen: [] };
+const LIST_ADVICE = 'run "vault-snapshotd list", and check that no recent snapshot is missing';
+
+/** Returns this host's memories of each destination, and a gap for each state file that cannot be read. */
+export async function recallDestinations({ readHostMemory }: Recovery) {
+  const { memories, failures } = await readHostMemory();
+  const memoriesOf = (destination: Destination) =>
+    memories.filter(({ location }) => location === destination.location).map(({ memory }) => memory);
+  const advice = `${LIST_ADVICE}. Then delete that file`;
+  const memoryGaps = failures.map((reason) => toGap('unreadable', reason, { advice }));
+  return { memoriesOf, memoryGaps };
+}
+
+/** Compares a listing with the stored catalog and with this host's memories of the destination. */
+export async function readExpectedSnapshots(
+  destination: Destination,
+  listing: Listing,
+  memories: readonly CatalogMemory[],
+  now: Date,
+  signal: AbortSignal,
+) {
+  const reading = await readCatalog(destination, listing, NO_MEMORY, signal).catch(
+    (error: unknown) => ({ result: 'unreadable', error: toExpectedError(error, signal) }) as const,
+  );
+  const stored = reading.result === 'read' ? reading.catalog : undefined;
+  // A later catalog replaces an outdated memory. And it also counts by itself, so that no memory can hide anything.
+  const updated = [NO_MEMORY, ...memories].map((memory) => rememberCatalog(memory, stored, destination));
+  const missing = new Set(updated.flatMap((memory) => findMissing(destination, listing, memory, now)));
+  const oldest = toFileList(updated.flatMap(expectedFiles)).findLast((name) => takenAt(name));
+
+  const catalogGap =
+    reading.result === 'unreadable'
+      ? explainUnreadable(destination, reading.error)
+      : (findRejected(destination, listing) ?? findLostCatalog(destination, listing, stored, updated, now));
+  return { missing: [...missing], expectedSince: oldest ? takenAt(oldest) : undefined, catalogGap };
+}
+
+/** Returns the names of the recorded snapshots that are gone, except those that were meant to be deleted. */
+function findMissing(
+  destination: Destination,
+  listing: Listing,
+  memory: CatalogMemory,
+  now: Date,
+): readonly string[] {
+  const { snapshots, leftovers } = listing;
+  const { catalog } = memory;
+  // A snapshot that a recovery has saved only gets into the catalog later, so the manifests count, too. But
+  // `accept missing` does not delete them.
+  const acceptedMs = new Date(catalog?.missing_accepted_at ?? 0).getTime();
+  const withManifest = leftovers.flatMap((key) => snapshotNameOf(baseName(key)) ?? []);
+  const names = new Set([
+    ...expectedFiles(memory),
+    ...withManifest.filter((name) => takenAt(name) && timeOfFile(name) > acceptedMs),
+  ]);
+  for (const { name } of snapshots) names.delete(name);
+  for (const name of catalog?.obsolete ?? []) names.delete(name);
+
+  const absent = [...names].filter((name) => takenAt(name));
+  return classifyAbsent(absent, { ...listing, catalog }, destination, now).missing;
+}
+
+function explainUnreadable({ storage }: Destination, error: SnapshotError): TimelineGap | undefined {
+  // A bucket that archives every new object never has a readable catalog.
+  if (error.code === 'object_cold') return undefined;
+  return toGap('unreadable', formatMessage(error, storage.name), { subject: storage.name });
+}
+
+/** A forged revision is a gap until the daemon has stored a real one after it. */
+function findRejected({ storage, rejectedCatalogs }: Destination, { catalogs }: Listing) {
+  const [lastStored] = catalogs.toSorted((a, b) => Date.parse(b.storedAt) - Date.parse(a.storedAt));
+  const rejected = lastStored && rejectedCatalogs.get(lastStored.version);
+  return rejected && toGap('unreadable', rejected.message, { subject: storage.name });
+}
+
+/** Returns a gap if the latest catalog must have been deleted. It could have named snapshots that nobody here knows. */
+function findLostCatalog(
+  destination: Destination,
+  listing: Listing,
+  stored: Catalog | undefined,
+  updated: readonly CatalogMemory[],
+  now: Date,
+): TimelineGap | undefined {
+  const subject = destination.storage.name;
+  const remembered = updated.flatMap(({ catalog }) => (catalog?.revision ? [catalog] : []));
+  if (stored) {
+    // The revisions of two separate catalogs cannot be compared, but their times can.
+    const isLater = ({ id, revision, stored_at }: Catalog) =>
+      id === stored.id ? revision > stored.revision : (stored_at ?? '') > (stored.stored_at ?? '');
+    if (!remembered.some(isLater)) return undefined;
+    return toGap('missing', 'the catalog is older than the one that this host remembers', { subject });
+  }
+  // The daemon stores no catalog with these settings.
+  if (destination.staticName !== undefined || destination.isWriteOnly) return undefined;
+  if (remembered.length === 0 && !provesCatalog(destination, listing, now)) return undefined;
+  const advice = `if the snapshots were copied here, compare them with their source. Otherwise, ${LIST_ADVICE}`;
+  return toGap('no catalog', 'there is no catalog', { subject, advice });
+}
+
+/** Whether signed manifests show that a daemon has stored a catalog. The first one follows the first snapshot. */
+function provesCatalog({ signatures }: Destination, { snapshots }: Listing, now: Date): boolean {
+  const signed = signatures ? snapshots.filter(({ manifest }) => manifest) : [];
+  const isOld = signed.some(({ taken_at }) => now.getTime() - Date.parse(taken_at) > MAX_CLOCK_SKEW_MS);
+  return signed.length > 1 || isOld;
+}
+
+function toGap(
+  kind: GapKind,
+  reason: string,
+  { subject, advice = LIST_ADVICE }: { readonly subject?: string; readonly advice?: string },
+): TimelineGap {
+  const fact = `cannot tell whether a snapshot is missing: ${reason}`;
+  return { kind, error: new SnapshotError('check_failed', fact, { subject, advice }) };
+}

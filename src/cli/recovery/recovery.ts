@@ -54,7 +54,7 @@ export async function withRecovery<Result>(
       deleted,
       spools: new SpoolDirectory(async () => stateDirectory, processesOf(host)),
       stateDirectory,
-      readHostMemory: lazily(() => readMemoryOrWarn(values.spool_path, host)),
+      recallHostMemory: lazily(() => readMemoryOrWarn(values.spool_path, host)),
       host,
       signal: context.stop,
       print: (line) => host.err(`${toOneLine(line)}\n`),

@@ -16,7 +16,7 @@ const recoveryFrom = (destinations: readonly Destination[]) =>
     destinations,
     deleted: [],
     host: new FakeHost({}),
-    readHostMemory: async () => ({ memories: [], failures: [] }),
+    recallHostMemory: async () => ({ memories: [], failures: [] }),
     loaded: { values: { cluster: {} }, destinations },
     print: () => undefined,
     signal: NEVER_ABORTED,

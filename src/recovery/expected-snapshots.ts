@@ -19,8 +19,8 @@ const NO_MEMORY: CatalogMemory = { seen: [] };
 const LIST_ADVICE = 'run "vault-snapshotd list", and check that no recent snapshot is missing';
 
 /** Returns this host's memories of each destination, and a gap for each state file that cannot be read. */
-export async function recallDestinations({ recallHostMemory }: Recovery) {
-  const { memories, failures } = await recallHostMemory();
+export async function recallDestinations({ recallMemories }: Recovery) {
+  const { memories, failures } = await recallMemories();
   const memoriesOf = (destination: Destination) =>
     memories.filter(({ location }) => location === destination.location).map(({ memory }) => memory);
   const advice = `${LIST_ADVICE}. Then delete that file`;

@@ -12,7 +12,7 @@
 import type { Host } from '../../base/host.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
 import { openDestinations } from '../../cluster/open.ts';
-import { type HostMemory, readHostMemory } from '../../cluster/state/host-memory.ts';
+import { readSavedMemories, type SavedMemories } from '../../cluster/state/saved-memories.ts';
 import { type ClusterConfiguration, findWorldReadableSecrets } from '../../configuration/load.ts';
 import { findStateDirectory } from '../../configuration/state-directory.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
@@ -54,7 +54,7 @@ export async function withRecovery<Result>(
       deleted,
       spools: new SpoolDirectory(async () => stateDirectory, processesOf(host)),
       stateDirectory,
-      recallHostMemory: lazily(() => readMemoryOrWarn(values.spool_path, host)),
+      recallMemories: lazily(() => readMemoryOrWarn(values.spool_path, host)),
       host,
       signal: context.stop,
       print: (line) => host.err(`${toOneLine(line)}\n`),
@@ -69,10 +69,10 @@ export async function withRecovery<Result>(
   }
 }
 
-async function readMemoryOrWarn(spoolPath: string | undefined, host: Host): Promise<HostMemory> {
+async function readMemoryOrWarn(spoolPath: string | undefined, host: Host): Promise<SavedMemories> {
   const warning = 'cannot read the saved state, so a deleted snapshot might go unnoticed: run this as root';
   const directories = await listDaemonDirectories(spoolPath, host);
-  return await readHostMemory(directories, (path) => host.err(`${path}: ${warning}\n`));
+  return await readSavedMemories(directories, (path) => host.err(`${path}: ${warning}\n`));
 }
 
 /**

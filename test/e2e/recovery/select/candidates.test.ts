@@ -16,7 +16,7 @@ const recoveryFrom = (destinations: readonly Destination[]) =>
     destinations,
     deleted: [],
     host: new FakeHost({}),
-    recallHostMemory: async () => ({ memories: [], failures: [] }),
+    recallMemories: async () => ({ memories: [], failures: [] }),
     loaded: { values: { cluster: {} }, destinations },
     print: () => undefined,
     signal: NEVER_ABORTED,

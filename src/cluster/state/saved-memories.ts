@@ -13,7 +13,7 @@ import { reasonOf, SnapshotError } from '../../errors.ts';
 import { parseSavedFile } from './saved-file.ts';
 import { StateFileSchema } from './state-file.ts';
 
-export interface HostMemory {
+export interface SavedMemories {
   /** What each state file remembers about each of its destinations. */
   readonly memories: readonly { readonly location: string | undefined; readonly memory: CatalogMemory }[];
   /** The path of each state file or directory that cannot be read, with the reason. */
@@ -24,11 +24,11 @@ const STATE_FILE_NAME = /^state-[0-9a-f]{16}\.json$/;
 const MAX_STATE_BYTES = 256 * 1024 * 1024;
 
 /** A state that belongs to another user is no failure, because it is normal that only they and root can read it. */
-export async function readHostMemory(
+export async function readSavedMemories(
   directories: readonly string[],
   onDenied: (path: string) => void,
-): Promise<HostMemory> {
-  const memories: HostMemory['memories'][number][] = [];
+): Promise<SavedMemories> {
+  const memories: SavedMemories['memories'][number][] = [];
   const failures: string[] = [];
   const tryRead = async <Item>(path: string, read: () => Promise<readonly Item[]>) => {
     try {
@@ -48,7 +48,7 @@ export async function readHostMemory(
   return { memories, failures };
 }
 
-async function readMemories(path: string): Promise<HostMemory['memories']> {
+async function readMemories(path: string): Promise<SavedMemories['memories']> {
   const content = await readRegularFile(path, MAX_STATE_BYTES);
   const saved = parseSavedFile(StateFileSchema, content.toString(), path);
   if (!('state' in saved)) return [];

@@ -30,6 +30,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest';
 import { ignoreMissing } from '../../../src/base/file-system.ts';
 import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
 import type { Manifest } from '../../../src/snapshot/manifest.ts';
+import { createSigningKey } from '../../support/catalog/program-host.ts';
 import { FakeS3, type S3Fault } from '../../support/fakes/s3/fake-s3.ts';
 import { buildArchive } from '../../support/fixtures/archive.ts';
 import {
@@ -120,7 +121,7 @@ async function expectSkipped(fixture: CliFixture, hoursAgo: number, reason: stri
 }
 
 /** Copies a snapshot to a new name, as if the server had written it now and with a higher raft index. */
-async function forge(destination: string, old: string): Promise<void> {
+async function forge(destination: string, old: string): Promise<string> {
   const tar = gunzipSync(await readFile(join(destination, old)));
   const bodyOf = (name: string) => {
     const offset = tar.indexOf(`${name}\0`);
@@ -154,6 +155,17 @@ async function forge(destination: string, old: string): Promise<void> {
   };
   await writeFile(join(destination, name), bytes);
   await writeFile(manifestOf(name), JSON.stringify(manifest));
+  return name;
+}
+
+/** Returns a host with a signing key and an empty server. Its latest snapshot is forged, and not signed. */
+async function createHostWithForgery() {
+  const server = await emptyVaultForTest();
+  const stored = await createRecoveryFixture(source);
+  const name = await forge(stored.destination, await stored.take());
+  const settings = { local_storage: { path: stored.destination }, signing_key: await createSigningKey() };
+  const host = await createRecoveryFixture(Object.assign(server, { keys: source.keys }), settings);
+  return { name, run: (...args: string[]) => host.call([...args, '--json', '--config', host.config]) };
 }
 
 /** This path leads to a file in the working directory of whichever process opens it. */
@@ -203,6 +215,19 @@ const ATTACKS_BY_THIEF: Readonly<Record<string, () => Promise<void>>> = {
     const settings = { local_storage: { path: stored.destination } };
     const host = await createRecoveryFixture(Object.assign(server, { keys: source.keys }), settings);
     const { problems } = await host.call(['bootstrap', '--dry-run', '--json', '--config', host.config]);
+    expect(problems).toMatchObject([{ code: 'refused', message: expect.stringContaining('was changed') }]);
+  },
+
+  'a thief forges the checksums of an unsigned snapshot that the operator names': async () => {
+    const { name, run } = await createHostWithForgery();
+    const { stderr } = await run('bootstrap', '--dry-run', '--snapshot', name);
+    expect(stderr).toContain('its checksums are not from Vault');
+  },
+
+  'a thief forges the checksums of a snapshot that the operator then signs': async () => {
+    const { run } = await createHostWithForgery();
+    expect((await run('verify', '--all', '--sign')).code).toBe(0);
+    const { problems } = await run('bootstrap', '--dry-run');
     expect(problems).toMatchObject([{ code: 'refused', message: expect.stringContaining('was changed') }]);
   },
 

@@ -422,10 +422,12 @@ async function ignoreUnavailable<Result>(response: Promise<Result>): Promise<Res
 
 /**
  * Returns the version of the server that took the snapshot. If there is no manifest, or if the listener has hidden
- * the version, this returns the versions of all servers that have been the leader.
+ * the version, this returns the versions of all servers that have been the leader. An unsigned manifest can only
+ * add to those.
  */
-export function findSourceVersions({ manifest, summary }: Snapshot): readonly string[] {
-  return manifest?.server_version ? [manifest.server_version] : summary.versions;
+export function findSourceVersions({ manifest, claim, summary }: Snapshot): readonly string[] {
+  if (manifest?.server_version) return [manifest.server_version];
+  return claim?.server_version ? [...new Set([...summary.versions, claim.server_version])] : summary.versions;
 }
 
 /**

@@ -34,7 +34,7 @@ export async function getKeys(
 export async function unlockSnapshot(recovery: Recovery, snapshot: Snapshot): Promise<Snapshot> {
   const { unseal, print } = recovery;
   const { name, forgeryCheck } = snapshot;
-  const forgerySign = forgeryCheck === 'skip' ? undefined : checkForForgery(recovery, snapshot);
+  const forgerySign = checkForForgery(recovery, snapshot);
   if (forgerySign && forgeryCheck === 'warn') print(forgerySign.message);
   else if (forgerySign) await confirmOrThrow(recovery, forgerySign, `Use ${name}?`);
   const checked = { ...snapshot, doubt: snapshot.doubt ?? forgerySign };

@@ -7,6 +7,7 @@
 // - prompts.ts asks the operator for confirmations and for a Vault token.
 // - choose-change.ts lets the operator choose which change `recover` undoes.
 // - format-command.ts builds the command that a refusal suggests.
+// - sign-check.ts checks a snapshot as a recovery would, before `verify --sign` signs it.
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 
 import { toOneLine } from '../../base/text/one-line.ts';

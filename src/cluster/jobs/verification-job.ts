@@ -12,6 +12,7 @@ import {
   isVerifiedRegularSnapshot,
   type StoredSnapshot,
 } from '../../snapshot/stored-snapshot.ts';
+import { judgeTrust } from '../../snapshot/trust.ts';
 import { type VerifySnapshotOptions, verifySnapshot } from '../../snapshot/verify.ts';
 import { readManifest } from '../../storage/snapshots/folder.ts';
 import { isDamage, makeTestResult } from '../../storage/snapshots/markers.ts';
@@ -187,18 +188,21 @@ async function readEach(
   if (failure) throw failure;
 }
 
+/** The jobs only read snapshots that were listed with a manifest. */
 function createVerifier(cluster: Cluster, reads: Semaphore, signal: AbortSignal) {
   const { progress = NO_PROGRESS } = cluster;
   return (destination: Destination, name: string) =>
     reads.run(signal, () =>
       progress.track(`${destination.storage.name}: verifying ${name}`, (onProgress) =>
-        verifyStored(cluster, destination, name, signal, { onProgress }),
+        verifyStored(cluster, destination, name, signal, { onProgress, hadManifest: true }),
       ),
     );
 }
 
 const DAMAGE_ADVICE = advise`do not restore it. If ${cli('list')} shows an intact copy elsewhere,
   delete this one and run ${cli('copy')}`;
+const LOST_MANIFEST_ADVICE = advise`do not restore it: it might have been replaced. Find out who can write
+  to the destination. If ${cli('list')} shows an intact copy elsewhere, delete this one and run ${cli('copy')}`;
 const KEY_ADVICE =
   'the encryption key has changed, and a restore needs the new secret key. If you have changed it, ' +
   'add that key to "identity". If not, correct "encrypt" on the hosts that take the snapshots, ' +
@@ -209,13 +213,15 @@ const STATIC_DAMAGE_ADVICE = advise`do not restore it. Run ${cli('snapshot')} on
 export interface VerifyOptions extends Pick<VerifySnapshotOptions, 'onBytes' | 'onProgress'> {
   /** Whether to store the result in a marker file at the destination, where other hosts see it. */
   readonly isMarked?: boolean;
+  /** Whether a catalog or a listing shows that the snapshot had a manifest. */
+  readonly hadManifest: boolean;
 }
 
 /**
  * Reads a stored snapshot in full and compares it with its manifest. A damaged snapshot is marked at the
  * destination, so that no host restores it.
  *
- * The result has no `manifest` if a process was killed between storing the snapshot and storing its manifest.
+ * The result has no `manifest` if the snapshot never had one: it is from another tool, or its upload was killed.
  * It has no `summary` if this host cannot decrypt the snapshot, in which case only the stored bytes were
  * compared.
  */
@@ -224,20 +230,27 @@ export async function verifyStored(
   destination: Destination,
   name: string,
   signal: AbortSignal,
-  options: VerifyOptions = {},
+  options: VerifyOptions,
 ) {
   const { identity, vault } = cluster;
   // By default, a watcher stores no marker, because it only reads.
-  const { isMarked = vault !== undefined, ...hooks } = options;
-  const { storage, prefix, staticName } = destination;
+  const { isMarked = vault !== undefined, hadManifest, ...hooks } = options;
+  const { storage, prefix, staticName, signatures } = destination;
   const log = cluster.log.child({ destination: storage.name });
   const { manifest } = await readManifest(destination, name, signal).catch((error: unknown) => {
     if (hasCode(error, 'not_found')) return { manifest: undefined };
     if (!hasCode(error, 'unsigned', 'storage_mismatch')) throw error;
     throw error.about(name);
   });
+  const key = joinKey(prefix, name);
+  // If the snapshot is gone too, retention has deleted both, and reading it fails with `not_found`.
+  if (
+    judgeTrust({ signatures, manifest, hadManifest }) === 'manifest lost' &&
+    (await storage.stat(key, signal))
+  )
+    throw lostManifestError(name);
   try {
-    const stored = storage.read(joinKey(prefix, name), signal);
+    const stored = storage.read(key, signal);
     const summary = await verifySnapshot(stored, { manifest, identity, ...hooks });
     if (isMarked) await storeMarker(cluster, destination, name, undefined, signal);
     log.info({ event: 'snapshot_verified', name }, 'verified a stored snapshot');
@@ -259,6 +272,11 @@ export async function verifyStored(
     log.error({ event: 'snapshot_damaged', name, err: damage }, 'stored snapshot is damaged');
     throw damage;
   }
+}
+
+export function lostManifestError(name: string): SnapshotError {
+  const advice = LOST_MANIFEST_ADVICE;
+  return new SnapshotError('storage_mismatch', 'has lost its manifest', { subject: name, advice });
 }
 
 /**

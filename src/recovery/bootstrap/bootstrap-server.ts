@@ -244,7 +244,7 @@ export function findDowngrade(
   snapshot: Snapshot,
   { product, server_version: version }: ServerSoftware,
 ): SnapshotError | undefined {
-  if (snapshot.manifest?.product !== product) return undefined;
+  if (snapshot.claim?.product !== product) return undefined;
   const newerVersion = findSourceVersions(snapshot).findLast((source) => isOlderVersion(version, source));
   if (newerVersion === undefined) return undefined;
   const fact = `runs version ${version}, but the snapshot is from ${newerVersion}`;
@@ -430,7 +430,7 @@ async function unsealRestoredServer(
   temporaryKeys: TemporaryKeys,
 ): Promise<void> {
   const { server, snapshot } = run;
-  const { manifest } = snapshot;
+  const { claim } = snapshot;
   const status = await awaitSealStatus(server);
   const usesShamir = status.type === 'shamir';
   if (status.sealed && usesShamir) await enterUnsealKeys(server, status, snapshot, keys);
@@ -443,8 +443,8 @@ async function unsealRestoredServer(
   }
 
   const { cluster_id: clusterId } = await awaitSealStatus(leader);
-  if (manifest && clusterId !== manifest.cluster_id) {
-    const fact = `is cluster ${clusterId}, not ${manifest.cluster_id} from the snapshot`;
+  if (claim && clusterId !== claim.cluster_id) {
+    const fact = `is cluster ${clusterId}, not ${claim.cluster_id} from the snapshot`;
     throw server.makeError('refused', fact, 'check "addr"');
   }
   await leader.requireWorkingAudit();

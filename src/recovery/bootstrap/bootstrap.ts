@@ -203,9 +203,9 @@ async function requireChosenSnapshot(
   serverClusterId: string | undefined,
 ): Promise<string> {
   const request = { snapshot: options.snapshot, before: options.before, purpose: 'inspect' } as const;
-  return await withSnapshot(recovery, request, async ({ name, summary, manifest }) => {
+  return await withSnapshot(recovery, request, async ({ name, summary, claim }) => {
     // The record is outdated if someone has emptied and initialized the server since.
-    const isOtherCluster = serverClusterId && manifest && manifest.cluster_id !== serverClusterId;
+    const isOtherCluster = serverClusterId && claim && claim.cluster_id !== serverClusterId;
     const sent = isOtherCluster ? undefined : await readSentSnapshot(progressPath);
     if (sent?.sha256 === summary.sha256) return name;
     throw server.makeError('refused', describeServerData(sent, name), REPLACE_DATA_ADVICE);

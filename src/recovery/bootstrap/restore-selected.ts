@@ -189,8 +189,8 @@ function makeSoftwareCheck({ recovery, server, options }: BootstrapJob, snapshot
   };
 }
 
-function requireProduct({ manifest }: Snapshot, product: string, options: BootstrapOptions): void {
-  const sourceProduct = manifest?.product;
+function requireProduct({ claim }: Snapshot, product: string, options: BootstrapOptions): void {
+  const sourceProduct = claim?.product;
   if (sourceProduct === undefined || product === (options.product ?? sourceProduct)) return;
   throw new SnapshotError('refused', `the snapshot is from ${sourceProduct}, not from ${product}`, {
     advice: `to switch products, test it with "drill --rehearse", then add --product ${product}`,

@@ -121,7 +121,7 @@ async function saveWithoutDaemon(
   const signatures = destination.signatures?.canSign ? destination.signatures : undefined;
   // If the snapshot to restore is encrypted, encrypt the safety snapshot too, even if the configuration has
   // no "encrypt" key.
-  const isSourceEncrypted = Boolean(source.manifest?.recipients.length);
+  const isSourceEncrypted = Boolean(source.claim?.recipients.length);
   const recipients = encrypt ?? (isSourceEncrypted && identity ? recipientsOf(identity) : undefined);
   // The new snapshot must have at least the leader's current raft index. Without this check, a load balancer
   // could send the request to a standby, which might return an older state.

@@ -14,6 +14,7 @@ import { takenAt } from '../../snapshot/name.ts';
 import { parseFields, parseRecord } from '../../snapshot/record-fields.ts';
 import type { Signatures } from '../../snapshot/signature.ts';
 import { type StoredSnapshot, summarizeManifest } from '../../snapshot/stored-snapshot.ts';
+import { judgeTrust, type Trust } from '../../snapshot/trust.ts';
 import { readManifest, type SnapshotFolder } from '../../storage/snapshots/folder.ts';
 
 /** Says which snapshot the operator wants. An empty selector means the latest snapshot. */
@@ -45,6 +46,7 @@ export interface Candidate {
   readonly destination: Destination | undefined;
   readonly takenAt: Date | undefined;
   readonly size: number;
+  readonly trust: Trust;
   /** The ID of the cluster, if there is a trusted manifest. */
   readonly clusterId?: string | undefined;
   readManifests(signal: AbortSignal): Promise<Manifests>;
@@ -52,8 +54,8 @@ export interface Candidate {
 }
 
 /** Whether the copy lacks a signature that its destination requires, as those of an earlier backup tool do. */
-export function isUnsigned({ destination, clusterId }: Candidate): boolean {
-  return destination?.signatures !== undefined && clusterId === undefined;
+export function isUnsigned({ trust }: Pick<Candidate, 'trust'>): boolean {
+  return trust === 'unsigned';
 }
 
 /**
@@ -78,14 +80,15 @@ export async function findNamed(
     destination,
     size: object.size,
     read,
-    ...describeNamed(name, { manifest, claim }),
+    ...describeNamed(name, { manifest, claim }, destination.signatures),
   };
 }
 
-function describeNamed(name: string, manifests: Manifests) {
+function describeNamed(name: string, manifests: Manifests, signatures: Signatures | undefined) {
   const { manifest } = manifests;
   return {
     takenAt: manifest ? new Date(manifest.taken_at) : takenAt(basename(name)),
+    trust: judgeTrust({ signatures, manifest }),
     clusterId: manifest?.cluster_id,
     readManifests: async () => manifests,
   };
@@ -95,12 +98,13 @@ export function toCandidate(
   destination: Destination,
   { name, manifest: listedManifest, taken_at, size }: StoredSnapshot,
 ): Candidate {
-  const { storage, prefix } = destination;
+  const { storage, prefix, signatures } = destination;
   return {
     name,
     destination,
     takenAt: listedManifest ? new Date(taken_at) : takenAt(name),
     size,
+    trust: judgeTrust({ signatures, manifest: listedManifest }),
     clusterId: listedManifest?.cluster_id,
     async readManifests(signal) {
       if (listedManifest === undefined) return { manifest: undefined, claim: undefined };
@@ -144,7 +148,7 @@ export async function openArchiveFile(path: string, signatures?: Signatures): Pr
       rethrowWithPath(path)(error);
     }
   }
-  return { name: path, destination: undefined, size, read, ...describeNamed(path, manifests) };
+  return { name: path, destination: undefined, size, read, ...describeNamed(path, manifests, signatures) };
 }
 
 async function readManifestFile(path: string, signatures: Signatures | undefined): Promise<Manifests> {

@@ -22,7 +22,7 @@ import type { Candidate } from './candidates.ts';
 import { confirmNotFromClone } from './clone-check.ts';
 import { findDeletionWarning } from './deletion-warning.ts';
 import { fetchCandidate, type Snapshot } from './read-snapshot.ts';
-import { limitGaps, TimelineWalk, type WalkRequest } from './timeline-walk.ts';
+import { limitGaps, refuseOtherCluster, TimelineWalk, type WalkRequest } from './timeline-walk.ts';
 import { findSignOfReplay } from './warning-signs.ts';
 
 /**
@@ -92,21 +92,23 @@ async function removeSpool({ print }: Recovery, spool: Spool | undefined): Promi
 
 /**
  * Throws if the snapshot might be an old one under a new name, unless the operator accepts it or only inspects
- * it. A signed snapshot needs no check, and a named one only gets a warning if its checksums are forged.
+ * it. A named snapshot only gets a warning if its checksums are forged. A signed one still has its checksums
+ * checked, because `verify --sign` has no unseal keys to do that.
  */
 export async function confirmNotReplayed(
   recovery: Recovery,
   { request, timeline }: TimelineWalk,
   snapshot: Snapshot,
 ): Promise<Snapshot> {
-  const { name, manifest, destination } = snapshot;
-  if (destination?.signatures && !manifest)
+  const { name, trust, claim } = snapshot;
+  if (trust === 'unsigned') {
     recovery.print(`${name}: is not signed, so it might have been replaced`);
-  if (destination?.signatures && manifest) return { ...snapshot, forgeryCheck: 'skip' };
+    refuseOtherCluster(recovery, timeline, claim);
+  }
   if (request.snapshot) return { ...snapshot, forgeryCheck: 'warn' };
 
   const forgeryCheck = request.purpose === 'inspect' ? 'warn' : 'ask';
-  const doubt = findSignOfReplay(snapshot, timeline.listed);
+  const doubt = trust === 'signed' ? undefined : findSignOfReplay(snapshot, timeline.listed);
   if (doubt && forgeryCheck === 'warn') recovery.print(doubt.message);
   else if (doubt) await confirmOrThrow(recovery, doubt, `Use ${name}?`);
   return { ...snapshot, forgeryCheck, doubt };

@@ -19,7 +19,7 @@ import type { TimelineGap } from './decide.ts';
 type RecordReader = Pick<SecretReader, 'onRecord' | 'finish'>;
 
 /** The snapshot that a recovery has chosen. Every byte of it was verified. */
-export interface Snapshot extends Pick<Candidate, 'name' | 'destination'>, Manifests {
+export interface Snapshot extends Pick<Candidate, 'name' | 'destination' | 'trust'>, Manifests {
   readonly takenAt: Date;
   readonly summary: ArchiveSummary;
   /**
@@ -39,7 +39,7 @@ export interface Snapshot extends Pick<Candidate, 'name' | 'destination'>, Manif
   /** Why newer snapshots were not used. */
   readonly skipped: readonly TimelineGap[];
   /** What a sign of a forgery leads to. Some signs only show once there are keys. */
-  readonly forgeryCheck: 'skip' | 'warn' | 'ask';
+  readonly forgeryCheck: 'warn' | 'ask';
   /** The evidence that this might be an old snapshot under a new name, if there is any. */
   readonly doubt?: SnapshotError | undefined;
 }
@@ -52,7 +52,7 @@ interface FetchOptions {
 
 /** Downloads a candidate, and verifies every byte on its way to the spool or to `reader`. */
 export async function fetchCandidate(
-  { name, destination, takenAt, readManifests, read }: Candidate,
+  { name, destination, trust, takenAt, readManifests, read }: Candidate,
   { loaded, signal }: Recovery,
   { spool, reader, onBytes }: FetchOptions,
 ): Promise<Snapshot> {
@@ -60,9 +60,9 @@ export async function fetchCandidate(
   const { onRecord } = reader ?? {};
   const { manifest, claim } = await readManifests(signal);
   // A reader can stop early, before the archive itself shows that it has unknown contents.
-  if (reader) requireKnownContents(name, manifest?.unknown_contents);
+  if (reader) requireKnownContents(name, claim?.unknown_contents);
   const keep = spool && ((chunk: Uint8Array) => spool.append(chunk));
-  const summary = await verifySnapshot(read(signal), { manifest, identity, keep, onRecord, onBytes });
+  const summary = await verifySnapshot(read(signal), { manifest: claim, identity, keep, onRecord, onBytes });
   spool?.end();
   if (summary === undefined) throw new SnapshotError('no_identity', 'is encrypted');
 
@@ -75,6 +75,7 @@ export async function fetchCandidate(
   return {
     name,
     destination,
+    trust,
     takenAt: takenAt ?? summary.meta.writtenAt,
     manifest,
     claim,

@@ -1,5 +1,6 @@
 import { formatCount, formatTime } from '../../base/units.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import type { Manifest } from '../../snapshot/manifest.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Recovery } from '../recovery.ts';
 import { type Candidate, isUnsigned, type SnapshotSelector } from './candidates.ts';
@@ -203,9 +204,9 @@ export class TimelineWalk {
   }
 
   /** An unsigned snapshot can be a forgery, and if it lacks an item, it might have replaced one that had it. */
-  #findUnsigned({ takenAt, destination, manifest }: Snapshot): TimelineGap | undefined {
-    const isSelfUnsigned = destination?.signatures && !manifest;
-    if (!isSelfUnsigned && ![...this.#unsigned].some((entry) => entry.takenAt > takenAt)) return undefined;
+  #findUnsigned(snapshot: Snapshot): TimelineGap | undefined {
+    const hasNewerUnsigned = [...this.#unsigned].some(({ takenAt }) => takenAt > snapshot.takenAt);
+    if (!isUnsigned(snapshot) && !hasNewerUnsigned) return undefined;
     const fact = 'the search has read snapshots that are not signed, and might have been replaced';
     const advice = 'check that they are from the backup tool that you used before';
     return { kind: 'untrusted', error: new SnapshotError('unsigned', fact, { advice }) };
@@ -252,10 +253,11 @@ export class TimelineWalk {
 
 /**
  * Throws unless all candidates are from the configured cluster. If the configuration has no `cluster.id`,
- * they must all be from the same cluster.
+ * they must all be from the same cluster. An unsigned manifest only counts once its copy is chosen, and is then
+ * passed as `claim`. Otherwise, a forged copy could block a signed one.
  */
-function refuseOtherCluster({ loaded }: Recovery, timeline: Timeline): void {
-  const clusterIds = listClusterIds(timeline);
+export function refuseOtherCluster({ loaded }: Recovery, timeline: Timeline, claim?: Manifest): void {
+  const clusterIds = [...listClusterIds(timeline), ...(claim ? [claim.cluster_id] : [])];
   const expectedId = loaded.values.cluster.id ?? clusterIds[0];
   const otherId = clusterIds.find((id) => id !== expectedId);
   if (otherId)

@@ -18,6 +18,10 @@ interface VerifiedSnapshot {
   readonly summary: ArchiveSummary;
 }
 
+interface DatedSnapshot extends Pick<Snapshot, 'name' | 'takenAt'> {
+  readonly summary: { readonly meta: Pick<ArchiveSummary['meta'], 'index' | 'writtenAt'> };
+}
+
 /**
  * How much the time that Vault wrote into an archive can differ from the time at which the daemon took the
  * snapshot. The two differ because Vault is slow to prepare a large snapshot, and because clocks differ.
@@ -51,7 +55,7 @@ export function isVerifiedBefore(snapshot: StoredSnapshot, time: Date): boolean 
  * time in the archive. They can also forge the raft index, but `findForgedSums` detects that.
  */
 export function findSignOfReplay(
-  { name, takenAt, summary }: VerifiedSnapshot & { readonly takenAt: Date },
+  { name, takenAt, summary }: DatedSnapshot,
   listed: readonly ListedSnapshot[],
 ): SnapshotError | undefined {
   const { index, writtenAt } = summary.meta;
@@ -86,14 +90,14 @@ export function findSignOfReplay(
 
 /**
  * Detects a signed snapshot that only seems to be the later one: another one has an earlier time, but was stored
- * afterwards, and has a higher raft index. Without signatures, `findSignOfReplay` reports that.
+ * afterwards, and has a higher raft index. For other snapshots, `findSignOfReplay` reports that.
  */
 export function findSignOfFastClock(
-  { name, takenAt, destination }: Snapshot,
+  { name, takenAt, destination, trust }: Snapshot,
   listed: readonly ListedSnapshot[],
 ): TimelineGap | undefined {
-  if (!destination?.signatures) return undefined;
-  const neighbors = listed.filter(({ destinationName }) => destinationName === destination.storage.name);
+  if (trust !== 'signed') return undefined;
+  const neighbors = listed.filter(({ destinationName }) => destinationName === destination?.storage.name);
   const snapshot = neighbors.find((other) => other.name === name);
   if (!snapshot?.manifest) return undefined;
   const index = snapshot.manifest.raft_index;

@@ -104,9 +104,10 @@ it('refuses with a signing key every unsigned snapshot that it refuses without o
   await fc.assert(property, { ...runs(300), examples: EXAMPLES });
 }, 1_800_000);
 
-/** Returns those of the snapshots that the command has verified, or has selected. */
+/** Returns those of the snapshots that the command has verified or selected. `recover` only shows their time. */
 function findUsed({ rows, summary }: RecoveryOutput, names: readonly string[]): readonly string[] {
-  return names.filter((name) => JSON.stringify([rows, summary]).includes(name));
+  const output = JSON.stringify([rows, summary]);
+  return names.filter((name) => output.includes(name) || output.includes(takenAt(name)!.toISOString()));
 }
 
 function applyChange(files: Files, change: Change, original: Files, names: readonly string[]): void {

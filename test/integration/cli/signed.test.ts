@@ -77,7 +77,7 @@ describe('verify --sign', () => {
 
 it.each([
   { manifest: { raft_index: 7 }, reason: 'raft_index does not match the manifest' },
-  { manifest: { product: 'vault' }, reason: 'the snapshot is from vault' },
+  { manifest: { product: 'openbao' }, reason: 'the snapshot is from openbao' },
   { manifest: { server_version: '99.0.0' }, reason: 'the snapshot is from 99.0.0' },
 ] as const)('lets an unsigned manifest refuse a named snapshot: $reason', async ({ manifest, reason }) => {
   const { address: addr } = await startFakeLeader({

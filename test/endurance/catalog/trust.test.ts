@@ -48,6 +48,13 @@ const EXAMPLES: [Change[]][] = [
       { action: 'replace', what: 'manifest', from: 0, to: 2, edit: 'name' },
     ],
   ],
+  // A snapshot has lost its manifest, and a host with a key cannot use the catalog.
+  [
+    [
+      { action: 'rename', what: 'catalog', from: 0, to: 2, edit: 'none' },
+      { action: 'rename', what: 'manifest', from: 1, to: 0, edit: 'none' },
+    ],
+  ],
 ];
 
 const manifestOf = (name: string) => `manifests/${name}.json`;

@@ -82,6 +82,7 @@ it.each([
 ] as const)('lets an unsigned manifest refuse a named snapshot: $reason', async ({ manifest, reason }) => {
   const { address: addr } = await startFakeLeader({
     'sys/seal-status': ok({ ...SEAL_STATUS, initialized: false, sealed: true }),
+    'sys/health': ok({ initialized: false, sealed: true, standby: true, version: '1.21.0' }),
   });
   const fixture = await createCliFixture({ settings: { addr } });
   await fixture.put(0, { manifest });

@@ -74,7 +74,8 @@ it('refuses with a signing key every unsigned snapshot that it refuses without o
 
     for (const args of [['verify'], ['verify', '--all'], ...unsigned.map((name) => ['verify', name])]) {
       const withoutKey = await run(files, 'without key', args);
-      const refused = unsigned.filter((name) => JSON.stringify(withoutKey.problems).includes(name));
+      const subjects = withoutKey.problems.map(({ message }) => message.split(':')[0]);
+      const refused = unsigned.filter((name) => subjects.includes(name));
       if (withoutKey.code === 0 || refused.length === 0) continue;
       for (const argsWithKey of [args, [...args, '--sign']]) {
         const withKey = await run(files, 'with key', argsWithKey);

@@ -9,6 +9,7 @@ import type { Listing } from '../catalog/read/listing.ts';
 import { readCatalog } from '../catalog/read/read-catalog.ts';
 import { classifyAbsent } from '../catalog/view.ts';
 import type { Destination } from '../cluster/cluster.ts';
+import type { SavedMemory } from '../cluster/state/saved-memories.ts';
 import { formatMessage, SnapshotError, toExpectedError } from '../errors.ts';
 import { snapshotNameOf, takenAt, timeOfFile } from '../snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../snapshot/stored-snapshot.ts';
@@ -18,21 +19,19 @@ import type { GapKind, TimelineGap } from './select/decide.ts';
 const NO_MEMORY: CatalogMemory = { seen: [] };
 const LIST_ADVICE = 'run "vault-snapshotd list", and check that no recent snapshot is missing';
 
-/** Returns this host's memories of each destination, and a gap for each state file that cannot be read. */
-export async function recallDestinations({ recallMemories }: Recovery) {
+/** Returns this host's memories of all destinations, and a gap for each state file that cannot be read. */
+export async function recallDestinations({ recallMemories }: Pick<Recovery, 'recallMemories'>) {
   const { memories, failures } = await recallMemories();
-  const memoriesOf = (destination: Destination) =>
-    memories.filter(({ location }) => location === destination.location).map(({ memory }) => memory);
-  const advice = `${LIST_ADVICE}. Then delete that file`;
-  const memoryGaps = failures.map((reason) => toGap('unreadable', reason, { advice }));
-  return { memoriesOf, memoryGaps };
+  const advice = `${LIST_ADVICE}. Then delete that file if it is damaged`;
+  const memoryGaps = failures.map((reason) => toGap('no state', reason, { advice }));
+  return { memories, memoryGaps };
 }
 
 /** Compares a listing with the stored catalog and with this host's memories of the destination. */
 export async function readExpectedSnapshots(
   destination: Destination,
   listing: Listing,
-  memories: readonly CatalogMemory[],
+  memories: readonly SavedMemory[],
   now: Date,
   signal: AbortSignal,
 ) {
@@ -41,15 +40,47 @@ export async function readExpectedSnapshots(
   );
   const stored = reading.result === 'read' ? reading.catalog : undefined;
   // A later catalog replaces an outdated memory. And it also counts by itself, so that no memory can hide anything.
-  const updated = [NO_MEMORY, ...memories].map((memory) => rememberCatalog(memory, stored, destination));
-  const missing = new Set(updated.flatMap((memory) => findMissing(destination, listing, memory, now)));
-  const oldest = toFileList(updated.flatMap(expectedFiles)).findLast((name) => takenAt(name));
+  const fromCatalog = rememberCatalog(NO_MEMORY, stored, destination);
+  const updated = memories
+    .filter((saved) => isMemoryOf(saved, destination, stored))
+    .map((saved) => ({ ...saved, memory: rememberCatalog(saved.memory, stored, destination) }));
+
+  const recorded = new Set(findMissing(destination, listing, fromCatalog, now));
+  const adviceByName = new Map<string, string>();
+  for (const { path, memory } of updated)
+    for (const name of findMissing(destination, listing, memory, now))
+      if (!recorded.has(name)) adviceByName.set(name, adviseOnStateFile(path));
+  const expected = [fromCatalog, ...updated.map(({ memory }) => memory)].flatMap(expectedFiles);
+  const oldest = toFileList(expected).findLast((name) => takenAt(name));
 
   const catalogGap =
     reading.result === 'unreadable'
       ? explainUnreadable(destination, reading.error)
       : (findRejected(destination, listing) ?? findLostCatalog(destination, listing, stored, updated, now));
-  return { missing: [...missing], expectedSince: oldest ? takenAt(oldest) : undefined, catalogGap };
+  const missing = [...recorded, ...adviceByName.keys()];
+  return { missing, adviceByName, expectedSince: oldest ? takenAt(oldest) : undefined, catalogGap };
+}
+
+/**
+ * A recovery can reach a destination as another user or through another endpoint, which changes its location. So the
+ * catalog identifies it, too. The ID is not enough for that, because a copy that became a second destination has it.
+ */
+function isMemoryOf(
+  { location, memory }: SavedMemory,
+  destination: Destination,
+  stored: Catalog | undefined,
+) {
+  if (location === destination.location) return true;
+  return (
+    stored !== undefined &&
+    stored.id === memory.catalog?.id &&
+    stored.destination === memory.catalog.destination
+  );
+}
+
+/** `accept missing` changes neither a state file that no daemon uses anymore, nor the uploads of `write_only`. */
+function adviseOnStateFile(path: string): string {
+  return `If files were deleted on purpose, and "accept missing" does not help, stop the daemon, delete ${path}, and start it again`;
 }
 
 /** Returns the names of the recorded snapshots that are gone, except those that were meant to be deleted. */
@@ -94,17 +125,24 @@ function findLostCatalog(
   destination: Destination,
   listing: Listing,
   stored: Catalog | undefined,
-  updated: readonly CatalogMemory[],
+  updated: readonly SavedMemory[],
   now: Date,
 ): TimelineGap | undefined {
   const subject = destination.storage.name;
-  const remembered = updated.flatMap(({ catalog }) => (catalog?.revision ? [catalog] : []));
+  const remembered = updated.flatMap(({ path, memory: { catalog } }) =>
+    catalog?.revision ? [{ path, catalog }] : [],
+  );
   if (stored) {
     // The revisions of two separate catalogs cannot be compared, but their times can.
     const isLater = ({ id, revision, stored_at }: Catalog) =>
       id === stored.id ? revision > stored.revision : (stored_at ?? '') > (stored.stored_at ?? '');
-    if (!remembered.some(isLater)) return undefined;
-    return toGap('missing', 'the catalog is older than the one that this host remembers', { subject });
+    const later = remembered.find(({ catalog }) => isLater(catalog));
+    if (!later) return undefined;
+    const advice = `${LIST_ADVICE}. ${adviseOnStateFile(later.path)}`;
+    return toGap('missing', 'the catalog is older than the one that this host remembers', {
+      subject,
+      advice,
+    });
   }
   // The daemon stores no catalog with these settings.
   if (destination.staticName !== undefined || destination.isWriteOnly) return undefined;

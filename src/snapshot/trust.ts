@@ -1,4 +1,4 @@
-// Decides how far a stored snapshot is trusted. `verify`, the verification jobs, drills and all recoveries ask here.
+// Decides how far a stored snapshot is trusted. Drills and all recoveries ask here.
 //
 // A signing key never makes a check weaker. Only the signature of a snapshot's own manifest can replace a check,
 // and a manifest without one can still refuse its snapshot.
@@ -13,21 +13,16 @@ export type Trust =
   /** No key is configured, so nothing proves who has stored it. It gets every check. */
   | 'unproven'
   /** A key is configured, but it has no valid signature. It gets every check, and the operator has to choose it. */
-  | 'unsigned'
-  /** It had a manifest, which is gone. Nothing shows whether it was replaced, so it cannot be verified. */
-  | 'manifest lost';
+  | 'unsigned';
 
 interface Evidence {
   /** The keys of the destination, if there are any. */
   readonly signatures: Signatures | undefined;
   /** The manifest, if reading it with these keys has succeeded. */
   readonly manifest: Manifest | ManifestSummary | undefined;
-  /** Whether a catalog or a listing shows that the snapshot had a manifest. Other backup tools store none. */
-  readonly hadManifest?: boolean;
 }
 
-export function judgeTrust({ signatures, manifest, hadManifest }: Evidence): Trust {
-  if (manifest === undefined && hadManifest) return 'manifest lost';
+export function judgeTrust({ signatures, manifest }: Evidence): Trust {
   if (signatures === undefined) return 'unproven';
   return manifest === undefined ? 'unsigned' : 'signed';
 }

@@ -1,6 +1,7 @@
 // A signature makes recoveries skip the check for a replay. So `verify --sign` makes that check first, on the
 // destinations as a host without a key sees them.
 
+import type { Clock } from '../../base/time/clock.ts';
 import { listSnapshots } from '../../catalog/read/listing.ts';
 import type { Destination } from '../../cluster/cluster.ts';
 import type { ListedSnapshot } from '../../recovery/select/timeline.ts';
@@ -8,16 +9,18 @@ import { findSignOfReplay } from '../../recovery/select/warning-signs.ts';
 import type { ArchiveSummary } from '../../snapshot/archive/archive.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
 import { takenAt as timeInName } from '../../snapshot/name.ts';
-import { classifySnapshot, summarizeManifest } from '../../snapshot/stored-snapshot.ts';
+import { classifySnapshot, isInFuture, summarizeManifest } from '../../snapshot/stored-snapshot.ts';
 
 export class SignCheck {
   readonly #destinations: readonly Destination[];
   readonly #clusterId: string | undefined;
+  readonly #clock: Clock;
   #listed: readonly ListedSnapshot[] | undefined;
 
-  constructor(destinations: readonly Destination[], clusterId: string | undefined) {
+  constructor(destinations: readonly Destination[], clusterId: string | undefined, clock: Clock) {
     this.#destinations = destinations;
     this.#clusterId = clusterId;
+    this.#clock = clock;
   }
 
   /**
@@ -35,6 +38,7 @@ export class SignCheck {
     if (why) return why;
 
     const takenAt = timeInName(name) ?? new Date(manifest.taken_at);
+    if (isInFuture({ taken_at: takenAt.toISOString() }, this.#clock.now())) return 'is dated in the future';
     // The manifest cannot lie about the raft index, because a recovery compares it with the archive's.
     const meta = summary?.meta ?? { index: manifest.raft_index, writtenAt: takenAt };
     this.#listed ??= await this.#listWithoutKey(signal);

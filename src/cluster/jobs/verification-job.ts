@@ -12,7 +12,6 @@ import {
   isVerifiedRegularSnapshot,
   type StoredSnapshot,
 } from '../../snapshot/stored-snapshot.ts';
-import { judgeTrust } from '../../snapshot/trust.ts';
 import { type VerifySnapshotOptions, verifySnapshot } from '../../snapshot/verify.ts';
 import { readManifest } from '../../storage/snapshots/folder.ts';
 import { isDamage, makeTestResult } from '../../storage/snapshots/markers.ts';
@@ -235,7 +234,7 @@ export async function verifyStored(
   const { identity, vault } = cluster;
   // By default, a watcher stores no marker, because it only reads.
   const { isMarked = vault !== undefined, hadManifest, ...hooks } = options;
-  const { storage, prefix, staticName, signatures } = destination;
+  const { storage, prefix, staticName } = destination;
   const log = cluster.log.child({ destination: storage.name });
   const { manifest } = await readManifest(destination, name, signal).catch((error: unknown) => {
     if (hasCode(error, 'not_found')) return { manifest: undefined };
@@ -244,10 +243,7 @@ export async function verifyStored(
   });
   const key = joinKey(prefix, name);
   // If the snapshot is gone too, retention has deleted both, and reading it fails with `not_found`.
-  if (
-    judgeTrust({ signatures, manifest, hadManifest }) === 'manifest lost' &&
-    (await storage.stat(key, signal))
-  )
+  if (manifest === undefined && hadManifest && (await storage.stat(key, signal)))
     throw lostManifestError(name);
   try {
     const stored = storage.read(key, signal);

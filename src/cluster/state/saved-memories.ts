@@ -1,8 +1,8 @@
 // Reads what the daemons, watchers and `--once` runs of this host remember about their destinations, for a recovery.
 //
 // A state file is named after Vault's URL, but a recovery often uses another one, such as that of an empty server.
-// So this reads all state files, and a destination is recognized by its location. Root also reads the files of the
-// daemon's user. That is safe, because a memory can only make a recovery expect more snapshots, never trust one.
+// So this reads all state files. Root also reads the files of the daemon's user. That is safe, because a memory can
+// only make a recovery expect more snapshots, never trust one.
 
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -13,9 +13,15 @@ import { reasonOf, SnapshotError } from '../../errors.ts';
 import { parseSavedFile } from './saved-file.ts';
 import { StateFileSchema } from './state-file.ts';
 
+/** What the state file at `path` remembers about the destination at `location`. */
+export interface SavedMemory {
+  readonly path: string;
+  readonly location: string | undefined;
+  readonly memory: CatalogMemory;
+}
+
 export interface SavedMemories {
-  /** What each state file remembers about each of its destinations. */
-  readonly memories: readonly { readonly location: string | undefined; readonly memory: CatalogMemory }[];
+  readonly memories: readonly SavedMemory[];
   /** The path of each state file or directory that cannot be read, with the reason. */
   readonly failures: readonly string[];
 }
@@ -28,7 +34,7 @@ export async function readSavedMemories(
   directories: readonly string[],
   onDenied: (path: string) => void,
 ): Promise<SavedMemories> {
-  const memories: SavedMemories['memories'][number][] = [];
+  const memories: SavedMemory[] = [];
   const failures: string[] = [];
   const tryRead = async <Item>(path: string, read: () => Promise<readonly Item[]>) => {
     try {
@@ -48,11 +54,12 @@ export async function readSavedMemories(
   return { memories, failures };
 }
 
-async function readMemories(path: string): Promise<SavedMemories['memories']> {
+async function readMemories(path: string): Promise<readonly SavedMemory[]> {
   const content = await readRegularFile(path, MAX_STATE_BYTES);
   const saved = parseSavedFile(StateFileSchema, content.toString(), path);
   if (!('state' in saved)) return [];
   return saved.state.destinations.map(({ name, catalog, seen }) => ({
+    path,
     location: saved.at[name],
     memory: { catalog, seen },
   }));

@@ -91,6 +91,8 @@ export async function checkServer(
 ): Promise<void> {
   const status = await awaitSealStatus(server);
   requireMatchingSeal(server, status, hasKit ? 'shamir' : snapshot.seal?.type);
+  // If only an unsigned manifest names the seal, that can still refuse the snapshot.
+  if (!hasKit && !snapshot.seal) requireMatchingSeal(server, status, snapshot.claim?.seal_type);
   server.throwIfRemoved(status);
   if (status.initialized) return;
 

@@ -73,8 +73,8 @@ function checkClusterId(snapshot: Snapshot, { cluster }: RestoreTarget): Guard |
  * Refuses to restore a snapshot with Shamir keys into a cluster with auto-unseal, or the other way around.
  * After such a restore, the server would seal itself permanently.
  */
-function checkSeal({ seal }: Snapshot, { cluster }: RestoreTarget): Guard | undefined {
-  const snapshotSeal = seal?.type ?? cluster.seal_type;
+function checkSeal({ seal, claim }: Snapshot, { cluster }: RestoreTarget): Guard | undefined {
+  const snapshotSeal = seal?.type ?? claim?.seal_type ?? cluster.seal_type;
   if ((snapshotSeal === 'shamir') === (cluster.seal_type === 'shamir')) return undefined;
   const finding = `the snapshot needs the seal "${snapshotSeal}", but this cluster has "${cluster.seal_type}"`;
   return refuse('seal', finding, `bootstrap an empty server with the seal "${snapshotSeal}"`);

@@ -181,11 +181,11 @@ class Unsealer {
  */
 async function compareCanary(
   recovery: Recovery,
-  { name, manifest }: Snapshot,
+  { name, manifest, claim }: Snapshot,
   { sentAtMs, graceMs }: { readonly sentAtMs: number; readonly graceMs: number },
 ): Promise<string | undefined> {
   const { signal } = recovery;
-  const canary = manifest?.canary;
+  const canary = claim?.canary;
   // `trackWait(true)` returns the time since its first call. A `graceMs` of 0 means that our upload has
   // certainly failed, so someone else's restore has replaced the old state. Then the loop is skipped, and the
   // error below is thrown right away.
@@ -200,7 +200,8 @@ async function compareCanary(
     try {
       const evidence = await withCanaryAccess(recovery, compare, signal);
       if (evidence === 'overwritten') return 'the canary was replaced by a newer one';
-      if (evidence === 'restored') return undefined;
+      // A manifest without a valid signature can reveal another restore, but cannot rule one out.
+      if (evidence === 'restored') return manifest ? undefined : 'the snapshot is not signed';
       lastReadError = undefined;
     } catch (thrown) {
       lastReadError = toExpectedError(thrown, signal);

@@ -32,6 +32,8 @@ export type GapKind =
   | 'missing'
   /** A destination has no catalog, so a deleted snapshot would leave no trace. */
   | 'no catalog'
+  /** A state file of this host cannot be read, so the host might know as little as a new one. */
+  | 'no state'
   /** A newer snapshot belongs to another cluster. */
   | 'other cluster'
   /** Another node or destination has, or might have, a newer snapshot. */
@@ -51,8 +53,8 @@ export type Decision =
   | { readonly action: 'use' }
   | { readonly action: 'ask' | 'refuse'; readonly gap: TimelineGap };
 
-/** A pod has nobody to ask, and must also come back from a damaged snapshot, or from a copy of the destination. */
-const TOLERATED_BY_POD: readonly GapKind[] = ['damaged', 'no catalog'];
+/** A pod has nobody to ask, and must also come back from a damaged file, or from a copy of the destination. */
+const TOLERATED_BY_POD: readonly GapKind[] = ['damaged', 'no catalog', 'no state'];
 
 /**
  * Decides whether a snapshot can be used despite these gaps. `--before` needs no rule here, because it removes

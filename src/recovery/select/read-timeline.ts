@@ -2,9 +2,9 @@
 
 import { pause } from '../../base/time/clock.ts';
 import { formatTime } from '../../base/units.ts';
-import type { CatalogMemory } from '../../catalog/memory.ts';
 import { type Listing, type ListOptions, listSnapshots, MAX_SNAPSHOTS } from '../../catalog/read/listing.ts';
 import type { Destination } from '../../cluster/cluster.ts';
+import type { SavedMemory } from '../../cluster/state/saved-memories.ts';
 import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import { takenAt } from '../../snapshot/name.ts';
 import { isInFuture, MAX_CLOCK_SKEW_MS } from '../../snapshot/stored-snapshot.ts';
@@ -91,7 +91,7 @@ async function readNamed(recovery: Recovery, name: string): Promise<Timeline> {
 async function listTimeline(recovery: Recovery, before: Date | undefined, limit: number): Promise<Timeline> {
   const { loaded, host, signal } = recovery;
   // Read the destinations last. Otherwise, a snapshot that is stored in between would seem to be missing there.
-  const { memoriesOf, memoryGaps } = await recallDestinations(recovery);
+  const { memories, memoryGaps } = await recallDestinations(recovery);
   const announced = await readAnnouncedSnapshot(recovery);
   const now = host.clock.now();
   const clusterId = loaded.values.cluster.id;
@@ -100,7 +100,7 @@ async function listTimeline(recovery: Recovery, before: Date | undefined, limit:
     errors,
     blindSpots,
   } = await askDestinations(recovery, (destination) =>
-    listDestination(destination, memoriesOf(destination), { clusterId, before, limit }, now, signal),
+    listDestination(destination, memories, { clusterId, before, limit }, now, signal),
   );
   if (errors[0] && histories.every(({ snapshots }) => snapshots.length === 0)) throw errors[0];
 
@@ -161,7 +161,7 @@ async function askDestinations<Result>(
 
 async function listDestination(
   destination: Destination,
-  memories: readonly CatalogMemory[],
+  memories: readonly SavedMemory[],
   options: ListOptions,
   now: Date,
   signal: AbortSignal,

@@ -57,6 +57,8 @@ interface DestinationHistory {
   readonly snapshots: readonly StoredSnapshot[];
   /** The names of the snapshots that the catalog, a manifest or this host records, but that are not there. */
   readonly missing: readonly string[];
+  /** Further advice for each missing snapshot that only a state file of this host expects. */
+  readonly adviceByName?: ReadonlyMap<string, string>;
   /** The time of the oldest snapshot that the catalog or this host expects. Later ones must have a manifest. */
   readonly expectedSince?: Date | undefined;
 }
@@ -69,7 +71,7 @@ interface TimelineContext {
 
 /** Returns an entry for each copy that this destination has, or should have. */
 export function describeCopies(
-  { destination, snapshots, missing, expectedSince }: DestinationHistory,
+  { destination, snapshots, missing, adviceByName, expectedSince }: DestinationHistory,
   context: TimelineContext,
 ): TimelineEntry[] {
   const subject = destination.storage.name;
@@ -94,8 +96,10 @@ export function describeCopies(
     return { takenAt: candidate.takenAt ?? UNKNOWN_TIME, candidates: [candidate], gaps, safetySnapshot };
   });
 
-  const advice = 'look for another copy. For a bucket with versioning, run "vault-snapshotd list --deleted"';
+  const copyAdvice =
+    'look for another copy. For a bucket with versioning, run "vault-snapshotd list --deleted"';
   for (const name of missing) {
+    const advice = adviceByName?.has(name) ? `${copyAdvice}. ${adviceByName.get(name)}` : copyAdvice;
     const error = new SnapshotError('not_found', 'is missing', { subject, path: name, advice });
     entries.push({ takenAt: takenAt(name)!, candidates: [], gaps: [{ kind: 'missing', error }] });
   }

@@ -20,10 +20,10 @@ import { runs } from '../fuzz/runs.ts';
 /** The content of each file, by its path in the destination. */
 type Files = Map<string, Buffer>;
 
-/** The daemon has stored this many snapshots. There is one more name, which is later than theirs. */
+/** The daemon has stored this many snapshots. There are two later names, and the last one is in the future. */
 const SNAPSHOT_COUNT = 3;
 
-const position = fc.integer({ min: 0, max: SNAPSHOT_COUNT });
+const position = fc.integer({ min: 0, max: SNAPSHOT_COUNT + 1 });
 const changeArbitrary = fc.record({
   action: fc.constantFrom('delete', 'replace', 'rename', 'put back'),
   what: fc.constantFrom('snapshot', 'manifest', 'snapshot and manifest', 'catalog'),
@@ -37,6 +37,8 @@ type Change = typeof changeArbitrary extends fc.Arbitrary<infer Value> ? Value :
 const EXAMPLES: [Change[]][] = [
   // An old snapshot gets a new name.
   [[{ action: 'replace', what: 'snapshot and manifest', from: 0, to: 3, edit: 'name' }]],
+  // The latest snapshot gets a name from the future.
+  [[{ action: 'replace', what: 'snapshot and manifest', from: 2, to: 4, edit: 'name' }]],
   // A snapshot does not match its unsigned manifest.
   [[{ action: 'replace', what: 'manifest', from: 0, to: 2, edit: 'name' }]],
   // An unsigned manifest names another cluster.
@@ -176,7 +178,9 @@ async function createDestination() {
     for (const path of await readdir(destination, { recursive: true }))
       if (/\.(snap|json)$/.test(path)) original.set(path, await readFile(join(destination, path)));
   }
-  names.push(`raft_snapshot-${takenAt(names.at(-1)!)!.getTime() + 10}000000.snap`);
+  const latestMs = takenAt(names.at(-1)!)!.getTime();
+  // The future name is within an hour of the time in the archives, so that only its date gives it away.
+  for (const laterMs of [10, 0.9 * HOUR_MS]) names.push(`raft_snapshot-${latestMs + laterMs}000000.snap`);
   await vault.request('DELETE', 'app/secret', undefined, vault.rootToken);
 
   // A recovery waits for the manifest of a file that has just been stored.

@@ -4,6 +4,7 @@ import { copyFile, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { createSigningKey } from '../../support/catalog/program-host.ts';
+import { initializedVaultEntries } from '../../support/fixtures/archive.ts';
 import {
   type CliFixture,
   createCliFixture,
@@ -13,6 +14,7 @@ import {
   timeHoursAgo,
 } from '../../support/fixtures/cli-fixture.ts';
 import { ok, SEAL_STATUS } from '../../support/fixtures/vault-client-fixture.ts';
+import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
 const manifestPath = ({ folderOf }: CliFixture, name: string) =>
   join(folderOf('local'), 'manifests', `${name}.json`);
@@ -35,6 +37,23 @@ describe.each(['with', 'without'])('verify %s a signing key', (key) => {
       code: 65,
       rows: [{ name: nameHoursAgo(5), result: 'intact, but without a manifest' }],
       problems,
+    });
+  });
+
+  it('notes a missing snapshot only if it is newer than the verified one', async () => {
+    const { address: addr } = await startFakeLeader();
+    const signing_key = key === 'with' ? await createSigningKey() : undefined;
+    const fixture = await createCliFixture({ settings: { addr, signing_key } });
+    const take = async () => String((await runJson(fixture, '--once')).rows[0]?.name);
+    const [first, second, latest] = [await take(), await take(), await take()];
+
+    await rm(join(fixture.folderOf('local'), first));
+    expect(await runJson(fixture, 'verify')).toMatchObject({ code: 0, problems: [] });
+    await rm(join(fixture.folderOf('local'), latest));
+    expect(await runJson(fixture, 'verify')).toMatchObject({
+      code: 0,
+      rows: [{ name: second }],
+      problems: [{ destination: 'local', message: `a newer snapshot is missing: ${latest}` }],
     });
   });
 });
@@ -65,6 +84,16 @@ describe('verify --sign', () => {
     expect(await runJson(fixture, 'verify', '--all', '--sign')).toMatchObject({ code: 0, problems: [] });
   });
 
+  it('does not sign a snapshot that is dated in the future', async () => {
+    const fixture = await createCliFixture({ settings: { signing_key: await createSigningKey() } });
+    await fixture.put(-5);
+    expect(await runJson(fixture, 'verify', '--all', '--sign')).toMatchObject({
+      code: 5,
+      rows: [],
+      problems: [{ message: `${nameHoursAgo(-5)}: not signed: is dated in the future` }],
+    });
+  });
+
   it('compares a snapshot with those at the other destinations', async () => {
     const settings = { signing_key: await createSigningKey() };
     const fixture = await createCliFixture({ destinations: ['a', 'b'], settings });
@@ -91,4 +120,33 @@ it.each([
     const { stdout, stderr } = await fixture.call(['bootstrap', '--dry-run', '--snapshot', nameHoursAgo(0)]);
     expect(stdout + stderr, signing_key ? 'with a key' : 'without a key').toContain(reason);
   }
+});
+
+describe('with an unsigned manifest and a seal that the archive hides', () => {
+  async function expectRefusal(command: string, addr: string, VAULT_TOKEN: string, reason: string) {
+    const fixture = await createCliFixture({ settings: { addr } });
+    const entries = initializedVaultEntries().map((entry) =>
+      entry.key === 'core/seal-config' ? { ...entry, value: 'encrypted' } : entry,
+    );
+    await fixture.put(0, { archive: { entries }, manifest: { seal_type: 'awskms' } });
+    for (const signing_key of [undefined, await createSigningKey()]) {
+      await fixture.configure({ signing_key });
+      const args = [command, '--dry-run', '--snapshot', nameHoursAgo(0)];
+      const { stdout, stderr } = await fixture.call(args, { env: { VAULT_TOKEN } });
+      expect(stdout + stderr, signing_key ? 'with a key' : 'without a key').toContain(reason);
+    }
+  }
+
+  it('refuses a bootstrap with another KMS', async () => {
+    const { address } = await startFakeLeader({
+      'sys/seal-status': ok({ ...SEAL_STATUS, type: 'gcpckms', initialized: false, sealed: true }),
+      'sys/health': ok({ initialized: false, sealed: true, standby: true, version: '1.21.0' }),
+    });
+    await expectRefusal('bootstrap', address, '', 'the snapshot needs awskms');
+  });
+
+  it('refuses a restore into a cluster with Shamir keys', async () => {
+    const { address, rootToken } = await vaultForTest();
+    await expectRefusal('restore', address, rootToken, 'the snapshot needs the seal "awskms"');
+  });
 });

@@ -2,6 +2,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { SnapshotError } from '../../../src/errors.ts';
+import { recallDestinations } from '../../../src/recovery/expected-snapshots.ts';
 import { type Circumstances, decide, type TimelineGap } from '../../../src/recovery/select/decide.ts';
 import { describeCopies } from '../../../src/recovery/select/timeline.ts';
 import type { StoredSnapshot } from '../../../src/snapshot/stored-snapshot.ts';
@@ -71,6 +72,15 @@ describe('a pod', () => {
     expect(decide([gap], POD).action).toBe('use');
     expect(decide([gap], SCRIPT).action).toBe('refuse');
     expect(decide([gap, ...missing], POD).action).toBe('refuse');
+  });
+
+  it('continues with a damaged state file, unlike a script', async () => {
+    const failures = ['state-0123456789abcdef.json: is damaged: wrong checksum'];
+    const { memoryGaps } = await recallDestinations({
+      recallMemories: async () => ({ memories: [], failures }),
+    });
+    expect(decide(memoryGaps, POD).action).toBe('use');
+    expect(decide(memoryGaps, SCRIPT).action).toBe('refuse');
   });
 
   const unreachable: TimelineGap = {

@@ -87,7 +87,7 @@ export class SourceCheck {
       await confirmNotFromClone(recovery, this.walk, checked);
       await this.confirmAuthentic(recovery, live, await authenticateSnapshot(recovery, checked));
     }
-    if (snapshot.manifest?.reason === 'before a restore')
+    if (snapshot.claim?.reason === 'before a restore')
       recovery.print(
         `${item.path}: found in ${snapshot.name}, which has the state from right before a restore`,
       );

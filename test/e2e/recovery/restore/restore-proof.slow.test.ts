@@ -5,6 +5,7 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'vitest';
+import { createSigningKey } from '../../../support/catalog/program-host.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
@@ -36,12 +37,12 @@ async function prepareTwoHosts(node: VaultNode, addr: string, settings = {}) {
   const bob = await createRecoveryFixture(node, { addr, ...settings });
   const takeWith = async (host: RecoveryFixture, value: string) => {
     await node.write('app/secret', { value });
-    await host.take();
+    return await host.take();
   };
   await takeWith(ada, 'from Ada');
-  await takeWith(bob, 'from Bob');
+  const bobSnapshot = await takeWith(bob, 'from Bob');
   await node.write('app/secret', { value: 'now' });
-  return { ada, bob, name: await clusterNameOf(node) };
+  return { ada, bob, bobSnapshot, name: await clusterNameOf(node) };
 }
 
 const messagesOf = ({ problems }: RecoveryOutput) => problems.map(({ message }) => message).join('\n');
@@ -71,6 +72,7 @@ itConcurrent('fails if its upload is cut off while another host restores the clu
 async function restoreWithCanary(
   kvVersion: 1 | 2,
   meanwhile: (node: VaultNode, ada: RecoveryFixture, name: string) => Promise<unknown>,
+  { lacksSignature = false } = {},
 ) {
   const node = await vaultForTest();
   await node.write('sys/mounts/proof', { type: 'kv', options: { version: `${kvVersion}` } });
@@ -86,23 +88,32 @@ async function restoreWithCanary(
     isRestore(exchange) ? delayResponse(exchange) : passThrough(exchange),
   );
   const canary = { mount: 'proof', path: 'canary', required: true };
-  const { ada, bob, name } = await prepareTwoHosts(node, proxy.address, { canary });
+  const { ada, bob, bobSnapshot, name } = await prepareTwoHosts(node, proxy.address, { canary });
   // This token is newer than the snapshot, so after the restore only the daemon's login can read the canary.
   const policy = 'path "*" { capabilities = ["create", "read", "update", "list", "sudo"] }';
   const VAULT_TOKEN = await createToken(node, {}, policy, 'operator');
   const flags = ['restore', '--json', '--config', bob.config, '--confirm', name];
+  if (lacksSignature) {
+    const settings = JSON.parse(await readFile(bob.config, 'utf8'));
+    await writeFile(bob.config, JSON.stringify({ ...settings, signing_key: await createSigningKey() }));
+    flags.push('--snapshot', bobSnapshot);
+  }
   return { node, output: await bob.call(flags, { VAULT_TOKEN }) };
 }
 
-itConcurrent('fails if another host restores its own snapshot right afterwards', async () => {
-  const { node, output } = await restoreWithCanary(2, async (_, ada, name) => {
-    const adaOutput = await runRestore(ada, '--confirm', name);
-    expect(adaOutput, adaOutput.stderr).toMatchObject({ code: 0, problems: [] });
+for (const lacksSignature of [false, true]) {
+  const suffix = lacksSignature ? ', even if the manifest lacks its signature' : '';
+  itConcurrent(`fails if another host restores its own snapshot right afterwards${suffix}`, async () => {
+    const restoreAda = async (_: VaultNode, ada: RecoveryFixture, name: string) => {
+      const adaOutput = await runRestore(ada, '--confirm', name);
+      expect(adaOutput, adaOutput.stderr).toMatchObject({ code: 0, problems: [] });
+    };
+    const { node, output } = await restoreWithCanary(2, restoreAda, { lacksSignature });
+    expect(messagesOf(output), output.stderr).toContain('another restore');
+    expect(output.code).toBe(5);
+    expect(await secretOf(node)).toBe('from Ada');
   });
-  expect(messagesOf(output), output.stderr).toContain('another restore');
-  expect(output.code).toBe(5);
-  expect(await secretOf(node)).toBe('from Ada');
-});
+}
 
 const NEXT_CANARY = { value: '9999999999', round_id: '99991231T235959999Z' };
 

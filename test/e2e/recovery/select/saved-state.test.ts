@@ -1,7 +1,7 @@
 // Tests what a recovery concludes from this host's saved state, from a missing catalog, and from the secret next
 // to the canary.
 
-import { cp, readdir, rm, writeFile } from 'node:fs/promises';
+import { cp, readdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { HOUR_MS } from '../../../../src/base/units.ts';
@@ -34,6 +34,10 @@ async function createFixture(extraSettings: Settings = {}, destinationSettings: 
     async store(value: string, leader = host) {
       await node.write('app/secret', { value });
       return await leader.takeSnapshot();
+    },
+    async findStateFile() {
+      const name = (await readdir(host.stateDirectory)).find((file) => /^state-.*json$/.test(file));
+      return join(host.stateDirectory, name!);
     },
     async recover(on = host) {
       await node.request('DELETE', 'app/secret', undefined, node.rootToken);
@@ -75,12 +79,14 @@ it('names the snapshot that an old catalog hides, on the node and on a watcher',
 });
 
 it('refuses a catalog that is older than the remembered one, although no known snapshot is missing', async () => {
-  const { directory, store, recover } = await createFixture();
+  const { directory, store, recover, findStateFile } = await createFixture();
   await store('old');
   const latest = await store('new');
   await rm(directory.recordPath((await directory.records(/^catalog/)).at(-1)!));
 
-  expect(await recover()).toMatchObject(refusal('the catalog is older than', latest));
+  const output = await recover();
+  expect(output).toMatchObject(refusal('the catalog is older than', latest));
+  expect(output.problems[0]?.fix).toContain(`delete ${await findStateFile()}`);
 });
 
 it('asks once on a new host if signed snapshots have no catalog', async () => {
@@ -109,14 +115,43 @@ it('only expects a catalog some minutes after the very first snapshot', async ()
 });
 
 it('expects no catalog at a write-only destination, but remembers what it has stored there', async () => {
-  const { directory, host, store, recover } = await createFixture({}, { write_only: true });
+  const { directory, host, store, recover, findStateFile } = await createFixture({}, { write_only: true });
   const old = await store('old');
   const latest = await store('new');
   host.clock.offsetMs = HOUR_MS;
 
   expect(await recover()).toMatchObject({ code: 0, value: 'new' });
   await directory.delete(latest);
+  const output = await recover();
+  expect(output).toMatchObject(refusal(`${latest}: is missing`, old));
+  expect(output.problems[0]?.fix).toContain(`delete ${await findStateFile()}`);
+});
+
+it('recognizes a destination by its catalog if the recovery reaches it in another way', async () => {
+  const { directory, host, store, recover, saveDestination } = await createFixture();
+  const old = await store('old');
+  const rollBack = await saveDestination();
+  const latest = await store('new');
+  const path = join(await scratchDirectory(), 'link');
+  await symlink(directory.path, path);
+  await host.configure(directory.settings({ path }));
+  expect(await recover()).toMatchObject({ code: 0, value: 'new' });
+
+  await rollBack();
   expect(await recover()).toMatchObject(refusal(`${latest}: is missing`, old));
+});
+
+it('names an outdated state file that remembers the snapshots of an emptied destination', async () => {
+  const { directory, host, addHost, store, findStateFile } = await createFixture();
+  await directory.delete(await store('old'));
+  await directory.deleteRecords(/^catalog/);
+  await store('new', await addHost());
+  const file = await findStateFile();
+  const search = () => host.run('recover', 'app/unknown', '--keys', join(host.directory, 'keys'), '--yes');
+
+  expect(JSON.stringify((await search()).problems)).toContain(`delete ${file}`);
+  await rm(file);
+  expect(JSON.stringify(await search())).not.toContain('is missing');
 });
 
 it('does not miss what another node has deleted or accepted since this host has saved its state', async () => {
@@ -134,12 +169,14 @@ it('does not miss what another node has deleted or accepted since this host has 
 });
 
 it('says that the saved state is damaged, instead of ignoring it', async () => {
-  const { host, store, recover } = await createFixture();
+  const { store, recover, findStateFile } = await createFixture();
   const latest = await store('new');
-  const file = (await readdir(host.stateDirectory)).find((name) => /^state-.*json$/.test(name))!;
-  await writeFile(join(host.stateDirectory, file), '{}');
+  const file = await findStateFile();
+  await writeFile(file, '{}');
 
   expect(await recover()).toMatchObject(refusal(`${file}: is damaged`, latest));
+  await rm(file);
+  expect(await recover()).toMatchObject({ code: 0, value: 'new' });
 });
 
 it('ignores a snapshot from the future next to the canary, and any other claim after the next snapshot', async () => {

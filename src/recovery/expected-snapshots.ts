@@ -51,14 +51,18 @@ export async function readExpectedSnapshots(
     for (const name of findMissing(destination, listing, memory, now))
       if (!recorded.has(name)) adviceByName.set(name, adviseOnStateFile(path));
   const expected = [fromCatalog, ...updated.map(({ memory }) => memory)].flatMap(expectedFiles);
-  const oldest = toFileList(expected).findLast((name) => takenAt(name));
 
   const catalogGap =
     reading.result === 'unreadable'
       ? explainUnreadable(destination, reading.error)
       : (findRejected(destination, listing) ?? findLostCatalog(destination, listing, stored, updated, now));
   const missing = [...recorded, ...adviceByName.keys()];
-  return { missing, adviceByName, expectedSince: oldest ? takenAt(oldest) : undefined, catalogGap };
+  return {
+    missing,
+    adviceByName,
+    expected: toFileList(expected).filter((name) => takenAt(name)),
+    catalogGap,
+  };
 }
 
 /**

@@ -53,14 +53,14 @@ export async function checkCanary(
   return new Date(Number(expected.value) * 1000);
 }
 
-export function findExpectedCanary({ loaded }: Recovery, { name, manifest }: Snapshot) {
+export function findExpectedCanary({ loaded }: Recovery, { name, manifest, claim }: Snapshot) {
   const { canary } = loaded.values;
   // A safety snapshot is taken without writing the canary first.
   const isSafetySnapshot =
     manifest?.reason === 'before a restore' || (manifest && isSavedByRecovery(manifest));
   if (!canary || isSafetySnapshot) return undefined;
 
-  const expected = manifest?.canary;
+  const expected = claim?.canary;
   // Only the configured path is accepted, because a forged manifest could name any secret.
   if (expected?.mount === canary.mount && expected.path === canary.path) return expected;
   throw new SnapshotError(

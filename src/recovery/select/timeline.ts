@@ -59,8 +59,8 @@ interface DestinationHistory {
   readonly missing: readonly string[];
   /** Further advice for each missing snapshot that only a state file of this host expects. */
   readonly adviceByName?: ReadonlyMap<string, string>;
-  /** The time of the oldest snapshot that the catalog or this host expects. Later ones must have a manifest. */
-  readonly expectedSince?: Date | undefined;
+  /** The names of all snapshots that the catalog or this host expects, latest first. */
+  readonly expected?: readonly string[];
 }
 
 interface TimelineContext {
@@ -69,12 +69,17 @@ interface TimelineContext {
   readonly clusterId: string | undefined;
 }
 
+const COPY_ADVICE =
+  'look for another copy. For a bucket with versioning, run "vault-snapshotd list --deleted"';
+
 /** Returns an entry for each copy that this destination has, or should have. */
 export function describeCopies(
-  { destination, snapshots, missing, adviceByName, expectedSince }: DestinationHistory,
+  { destination, snapshots, missing, adviceByName, expected = [] }: DestinationHistory,
   context: TimelineContext,
 ): TimelineEntry[] {
   const subject = destination.storage.name;
+  const expectedNames = new Set(expected);
+  const expectedSince = takenAt(expected.at(-1) ?? '');
   const oldestWithManifest = snapshots.findLastIndex(
     (snapshot) => !lacksManifest(snapshot) || snapshot.manifest,
   );
@@ -88,7 +93,12 @@ export function describeCopies(
       ? { replacedBy: snapshot.manifest?.keep?.also ?? [] }
       : undefined;
     if (!isUsable) {
-      const gaps = [explainUnusable(destination, snapshot, context)];
+      const hasLostManifest = lacksManifest(snapshot) && expectedNames.has(snapshot.name);
+      const gaps = [
+        hasLostManifest
+          ? explainLostManifest(subject, snapshot)
+          : explainUnusable(destination, snapshot, context),
+      ];
       return { takenAt: new Date(snapshot.taken_at), candidates: [], gaps, safetySnapshot };
     }
     const candidate = toCandidate(destination, snapshot);
@@ -96,14 +106,20 @@ export function describeCopies(
     return { takenAt: candidate.takenAt ?? UNKNOWN_TIME, candidates: [candidate], gaps, safetySnapshot };
   });
 
-  const copyAdvice =
-    'look for another copy. For a bucket with versioning, run "vault-snapshotd list --deleted"';
   for (const name of missing) {
-    const advice = adviceByName?.has(name) ? `${copyAdvice}. ${adviceByName.get(name)}` : copyAdvice;
+    const advice = adviceByName?.has(name) ? `${COPY_ADVICE}. ${adviceByName.get(name)}` : COPY_ADVICE;
     const error = new SnapshotError('not_found', 'is missing', { subject, path: name, advice });
     entries.push({ takenAt: takenAt(name)!, candidates: [], gaps: [{ kind: 'missing', error }] });
   }
   return entries;
+}
+
+function explainLostManifest(subject: string, { name }: StoredSnapshot): TimelineGap {
+  const fact = 'has lost its manifest, so it might have been replaced';
+  return {
+    kind: 'untrusted',
+    error: new SnapshotError('suspicious', fact, { subject, path: name, advice: COPY_ADVICE }),
+  };
 }
 
 function explainUnusable(

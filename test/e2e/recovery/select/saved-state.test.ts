@@ -78,6 +78,17 @@ it('names the snapshot that an old catalog hides, on the node and on a watcher',
   expect(await host.run('restore', '--keys', keys, ...confirm)).toMatchObject(expected);
 });
 
+it('does not suggest a snapshot that has lost its manifest, because it might have been replaced', async () => {
+  const { directory, store, recover } = await createFixture();
+  const old = await store('old');
+  const latest = await store('new');
+  await rm(directory.recordPath(`${latest}.json`));
+
+  const result = await recover();
+  expect(result).toMatchObject({ ...refusal(`${latest}: has lost its manifest`, old), value: undefined });
+  expect(JSON.stringify(result.problems)).not.toContain(`--snapshot ${latest}`);
+});
+
 it('refuses a catalog that is older than the remembered one, although no known snapshot is missing', async () => {
   const { directory, store, recover, findStateFile } = await createFixture();
   await store('old');

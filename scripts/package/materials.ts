@@ -27,10 +27,13 @@ const ALLOWED_LICENSES =
 const UNUSUAL_MIT: readonly string[] = ['ssh2', 'tv4'];
 
 /**
- * Lists Node, which is in the directory `node`, and all packages with code in these bundles. Throws if a
- * package has a license that is not allowed.
+ * Lists Node and all packages with code in these bundles. Throws if a package has a license that is not
+ * allowed.
  */
-export function materialsOf(node: string, ...bundles: readonly Metafile[]): readonly Material[] {
+export function materialsOf(
+  node: { readonly directory: string; readonly version: string },
+  ...bundles: readonly Metafile[]
+): readonly Material[] {
   const folders = new Set<string>();
   for (const { inputs } of bundles.flatMap(({ outputs }) => Object.values(outputs))) {
     for (const [path, { bytesInOutput }] of Object.entries(inputs)) {
@@ -49,7 +52,7 @@ export function materialsOf(node: string, ...bundles: readonly Metafile[]): read
     return { name, version, license, text: licenseText(join(ROOT, folder)), ...rest };
   });
   return [
-    { name: 'node', version: process.versions.node, license: 'MIT', text: licenseText(node) },
+    { name: 'node', version: node.version, license: 'MIT', text: licenseText(node.directory) },
     ...bundled,
   ];
 }

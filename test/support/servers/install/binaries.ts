@@ -148,6 +148,8 @@ export const CONSUL_TEMPLATE: GoProgram = {
 };
 /** cosign signs releases. */
 export const COSIGN: CondaServer = { name: 'cosign', condaPackages: ['cosign=3.0.4=ha1ccbab_0'] };
+/** This Node is linked against shared libraries, so the build must refuse to embed it. */
+export const CONDA_NODE: CondaServer = { name: 'node', condaPackages: ['nodejs=24.16.0=h3d65ac4_0'] };
 /** The version of Vault or OpenBao that the tests use. `VAULT_SNAPSHOTD_TEST_SERVER` selects it. */
 export const TESTED_SERVER = serverNamed(process.env.VAULT_SNAPSHOTD_TEST_SERVER || 'openbao');
 /** The command that operators of the tested server type. */

@@ -6,7 +6,7 @@ import { dirname, join, relative } from 'node:path';
 import { formatBytes } from '../../base/units.ts';
 import { SnapshotError } from '../../errors.ts';
 
-/** The private memory of an empty server and its relay. docs/sizing.md has the measurements. */
+/** The private memory of an empty server and its relay. docs/sizing.md explains the check. */
 const EMPTY_SERVER_BYTES = 150_000_000;
 /** A server keeps the records of a batch, the database pages for them, and some garbage. */
 const COPIES_IN_MEMORY = 2.5;

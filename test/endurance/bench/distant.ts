@@ -1,5 +1,5 @@
-// Compares uploads and downloads with rclone, over a link with 50 ms of latency and 1 Gbit/s, and writes
-// results/distant.md. It needs root, and MinIO from `npm run servers -- --all`.
+// Compares uploads and downloads with rclone, over a link with 50 ms of latency and 1 Gbit/s, and prints the
+// results. It needs root, and MinIO from `npm run servers -- --all`.
 //
 // Usage: node test/endurance/bench/distant.ts [megabytes,megabytes,... [rounds [service]]]
 // With a service, such as S3, it only prints the times of that service.
@@ -34,7 +34,6 @@ const COUNTING_ROUND_TRIP_MS = 500;
 const MEGABITS = 1_000;
 const SECRET_BYTES = 500_000;
 const BUCKET = 'distant';
-const PAGE = join(import.meta.dirname, 'results/distant.md');
 const run = promisify(execFile);
 
 interface Service {
@@ -257,7 +256,6 @@ snapshot.
 | --- | --- | --- | --- | --- | --- |
 ${countRows}
 `;
-  if (!onlyService) await writeFile(PAGE, page);
   console.log(page);
 }
 

@@ -181,6 +181,7 @@ export const DEBIAN_SERVERS: readonly ServerSource[] = [
   KUBERNETES,
   CONSUL_TEMPLATE,
   HELMFILE,
+  CONDA_NODE,
 ];
 /** The servers for `npm run test:full`. */
 export const ALL_SERVERS: readonly ServerSource[] = [
@@ -199,6 +200,7 @@ export const ALL_SERVERS: readonly ServerSource[] = [
   MINIO,
   GARAGE,
   CEPH,
+  CONDA_NODE,
   RESTIC,
   RUSTIC,
   ACTIONLINT,

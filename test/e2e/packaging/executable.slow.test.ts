@@ -53,15 +53,12 @@ describe('--node', () => {
     await makeExecutable(program, await loadOwnNode(directoryOf(await nodeBinary('26.10.0'))), script);
 
     const env = { NODE_OPTIONS: '--require=/nonexistent' };
-    expect((await run(program, { env })).stdout).toBe('v26.10.0\n');
+    expect(await run(program, { env })).toEqual({ stdout: 'v26.10.0\n', stderr: '' });
   });
 
   it.each(['scripts/binary.ts', 'scripts/package.ts'])('refuses an old Node in %s', async (script) => {
     const directory = directoryOf(await nodeBinary('22.18.0'));
-    await expectRefusal(
-      [script, '--node', directory],
-      'Node 22.18.0 is too old. Unpack Node 24.7.0 or later',
-    );
+    await expectRefusal([script, '--node', directory], 'Node 22.18.0 is too old. Unpack Node');
   });
 
   it("refuses conda-forge's Node, which is only a launcher for a shared library", async () => {

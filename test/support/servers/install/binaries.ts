@@ -149,7 +149,25 @@ export const CONSUL_TEMPLATE: GoProgram = {
 /** cosign signs releases. */
 export const COSIGN: CondaServer = { name: 'cosign', condaPackages: ['cosign=3.0.4=ha1ccbab_0'] };
 /** This Node is linked against shared libraries, so the build must refuse to embed it. */
-export const CONDA_NODE: CondaServer = { name: 'node', condaPackages: ['nodejs=24.16.0=h3d65ac4_0'] };
+export const CONDA_NODE: CondaServer = {
+  name: 'node',
+  condaPackages: [
+    'nodejs=24.16.0=h3d65ac4_0',
+    'c-ares=1.34.8=hebe6cf0_2',
+    'icu=78.3=py310h44b86e0_2',
+    'libbrotlicommon=1.2.1=h39a168f_0',
+    'libbrotlidec=1.2.1=ha411449_0',
+    'libbrotlienc=1.2.1=h018ffa1_0',
+    'libgcc=16.2.0=ha9f2e26_7',
+    'libnghttp2=1.68.1=h74cf4be_1',
+    'libsqlite=3.54.1=h13e7031_0',
+    'libstdcxx=16.2.0=h934c35e_7',
+    'libuv=1.52.1=h280c20c_1',
+    'libzlib=1.3.2=h25fd6f3_3',
+    'openssl=3.6.5=h781a0a9_0',
+    'zstd=1.5.7=hb78ec9c_7',
+  ],
+};
 /** The version of Vault or OpenBao that the tests use. `VAULT_SNAPSHOTD_TEST_SERVER` selects it. */
 export const TESTED_SERVER = serverNamed(process.env.VAULT_SNAPSHOTD_TEST_SERVER || 'openbao');
 /** The command that operators of the tested server type. */

@@ -1,7 +1,7 @@
 import type { Stats } from 'node:fs';
 import { readlink } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { toShellWord } from '../base/text/shell-word.ts';
+import { toShellWord, toSingleCommand } from '../base/text/shell-word.ts';
 import { findGroupName, findUserName, hasPrivateGroup } from '../base/users/accounts.ts';
 import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from '../base/users/path-owner.ts';
 import { UntrustedFile } from '../base/users/trusted-file.ts';
@@ -58,7 +58,7 @@ async function buildRepairCommand({ path, stats, flaw }: UntrustedFile): Promise
   const changes: string[] = [];
   if (group && (stats.mode & GROUP_CAN_READ) === 0) changes.push('g+r');
   if (stats.mode & (GROUP_CAN_WRITE | ALL_CAN_WRITE)) changes.push('go-w');
-  return changes.length > 0 ? `${chown} && chmod ${changes.join()} ${file}` : chown;
+  return changes.length > 0 ? toSingleCommand(chown, `chmod ${changes.join()} ${file}`) : chown;
 }
 
 /** Returns the group through which the daemon reads the file once it is root's, or undefined if it needs none. */

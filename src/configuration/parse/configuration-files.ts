@@ -1,7 +1,7 @@
 import { realpath } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system.ts';
-import { toShellWord } from '../../base/text/shell-word.ts';
+import { toShellWord, toSingleCommand } from '../../base/text/shell-word.ts';
 import { findGroupName } from '../../base/users/accounts.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
@@ -47,15 +47,18 @@ export async function findRealPath(path: string): Promise<string | undefined> {
 }
 
 /**
- * Returns the commands after which only the owner of a file and the service can read it. The owner of
+ * Returns the command after which only the owner of a file and the service can read it. The owner of
  * /etc/vault.d could first replace the file, or a directory above it, with a link to one of root's files. So
  * `chgrp` gets `-h`, and only runs in the directory that the path names now.
  */
 export async function commandToShareWithService(path: string): Promise<string> {
   const daemon = await findDaemonAccount();
   const group = daemon ? toShellWord(await findGroupName(daemon.gid)) : 'vault-snapshotd';
-  const share = (file: string) => `chgrp -h ${group} ${toShellWord(file)} && chmod 0640 ${toShellWord(file)}`;
-  if (['/etc/vault.d', PRIVATE_DIRECTORY].includes(dirname(path))) return share(path);
+  const share = (file: string) => [
+    `chgrp -h ${group} ${toShellWord(file)}`,
+    `chmod 0640 ${toShellWord(file)}`,
+  ];
+  if (['/etc/vault.d', PRIVATE_DIRECTORY].includes(dirname(path))) return toSingleCommand(...share(path));
   const directory = toShellWord(dirname(path));
-  return `cd -P ${directory} && [ "$PWD" = ${directory} ] && ${share(`./${basename(path)}`)}`;
+  return toSingleCommand(`cd -P ${directory}`, `[ "$PWD" = ${directory} ]`, ...share(`./${basename(path)}`));
 }

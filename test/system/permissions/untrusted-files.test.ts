@@ -974,7 +974,7 @@ it('works as root if the user "vault" owns /etc/vault.d, and recovers after the 
   await run('snapshot');
   expect(await run('list')).toContain('raft_snapshot-');
   expect(await run('check')).toContain(
-    'run this as root: chown -h --from=daemon root:daemon /etc/vault.d/snapshot.json && chmod g+r /etc/vault.d/snapshot.json"',
+    `run this as root: sh -c 'chown -h --from=daemon root:daemon /etc/vault.d/snapshot.json && chmod g+r /etc/vault.d/snapshot.json'"`,
   );
   await chown(config, 0, OTHER_USER);
   expect(await run('check')).not.toContain('recoveries will refuse');

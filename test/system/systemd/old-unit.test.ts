@@ -119,7 +119,7 @@ describe('the unit of the Lucretius agent', () => {
     // The daemon is not running yet, and the user of our own unit exists, too.
     const checked = await shell('vault-snapshotd check');
     const [, fix = ''] = /run this as root: (.*)/.exec(checked) ?? [];
-    expect(fix).toBe(`chown -h --from=vault root:vault ${CONFIG} && chmod g+r ${CONFIG}`);
+    expect(fix).toBe(`sh -c 'chown -h --from=vault root:vault ${CONFIG} && chmod g+r ${CONFIG}'`);
     await shell(fix);
     await start();
     const restore = `VAULT_TOKEN=${fixture.vault.rootToken} vault-snapshotd restore --dry-run`;

@@ -137,7 +137,7 @@ describe('the systemd unit', () => {
       `mv ${CONFIG} /root && install -m 0600 /root/snapshot.json ${CONFIG}`,
     );
     await fixture.system.must('sh', '-c', 'chown nobody: /etc/vault.d && chmod 0750 /etc/vault.d');
-    const fix = `chgrp -h vault-snapshotd ${CONFIG} && chmod 0640 ${CONFIG}`;
+    const fix = `sh -c 'chgrp -h vault-snapshotd ${CONFIG} && chmod 0640 ${CONFIG}'`;
     expect((await fixture.system.run('vault-snapshotd', 'check')).stderr).toContain(fix);
     expect((await fixture.system.run('systemctl', 'start', UNIT)).code).not.toBe(0);
     expect((await fixture.journal()).map(({ MESSAGE }) => MESSAGE).join('\n')).toContain(fix);

@@ -5,6 +5,7 @@
 import { createInterface } from 'node:readline';
 import { Readable } from 'node:stream';
 import * as v from 'valibot';
+import { toSingleCommand } from '../../../base/text/shell-word.ts';
 import { formatCount } from '../../../base/units.ts';
 import { SnapshotError, throwIfAborted } from '../../../errors.ts';
 import { parseFields, parseRecord, Sha256, truncatedList } from '../../../snapshot/record-fields.ts';
@@ -79,5 +80,6 @@ function restoreAdvice(repository: string, snapshotId: string, packs: readonly s
   const request =
     `aws s3api restore-object --endpoint-url ${endpoint} --bucket ${bucket} --key "${key}" ` +
     '--restore-request Days=7';
-  return `request the files with this command, ${wait}: for file in ${packs.join(' ')}; do ${request}; done`;
+  const command = toSingleCommand(`for file in ${packs.join(' ')}; do ${request}; done`);
+  return `request the files with this command, ${wait}: ${command}`;
 }

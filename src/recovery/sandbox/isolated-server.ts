@@ -9,7 +9,7 @@ import { explainConnectionError, toConnectionError } from '../../base/http/conne
 import { isRootProcess, requireTrustedProgram } from '../../base/users/path-owner.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
-import { maskSecrets, reasonOf, SnapshotError } from '../../errors.ts';
+import { reasonOf, SnapshotError } from '../../errors.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
 import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
 import {
@@ -22,6 +22,7 @@ import {
   spawnIsolated,
 } from './isolation.ts';
 import { type SealStanza, splitSeals } from './seals/seal-stanzas.ts';
+import { appendToLog, findServerError, SETUP_FAILURE } from './server-log.ts';
 
 /** The part of the server's configuration that comes from the operator, such as the seal and plugins. */
 interface ServerSettings {
@@ -60,9 +61,6 @@ export async function readStanzas(
   const { seals, rest } = splitSeals(fileText);
   return { seals: needsKms ? seals : [], rest };
 }
-
-const MAX_QUOTED_LOG_LENGTH = 500;
-const HARMLESS_LOG_LINES = /^.* \[(?:DEBUG|INFO|WARN)\] .*$/gm;
 
 const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = [
   [
@@ -147,16 +145,17 @@ export async function startIsolatedServer(
   let isStopping = false;
   const reportFailure = (spawnError?: Error) => {
     if (isStopping) return;
-    onFailure(explainNetworkFailure(logTail, targets, connectErrors) ?? explainFailure(logTail, spawnError));
+    const reason = spawnError?.message ?? findServerError(logTail, stanzas, variables);
+    onFailure(explainNetworkFailure(logTail, targets, connectErrors) ?? explainFailure(logTail, reason));
   };
   for (const stream of [child.stdout, child.stderr])
     stream?.setEncoding('utf8').on('data', (output: string) => {
-      logTail = `${logTail}${output}`.slice(-4 * MAX_QUOTED_LOG_LENGTH);
+      logTail = appendToLog(logTail, output);
       // After these messages, the server keeps running, but is useless. So report the failure right away. OpenBao's
       // "read-only post-unseal setup" is different: the server still becomes active if that fails.
       if (AUDIT_FAILURE.test(output))
         onFailure(new SnapshotError('audit_failed', 'isolated server: none of its audit devices works'));
-      else if (output.includes('core: post-unseal setup failed')) reportFailure();
+      else if (output.includes(SETUP_FAILURE)) reportFailure();
     });
   const closed = new Promise<void>((resolve) => {
     child.once('error', reportFailure).once('close', () => {
@@ -204,13 +203,8 @@ function explainNetworkFailure(
   });
 }
 
-/**
- * Returns the error for a failed server. The error quotes `spawnError` if the process could not be started,
- * and otherwise the end of the log.
- */
-function explainFailure(log: string, spawnError: Error | undefined): SnapshotError {
-  const relevantLog = log.replaceAll(HARMLESS_LOG_LINES, '').trim() || log.trim();
-  const reason = spawnError?.message ?? maskSecrets(relevantLog).slice(-MAX_QUOTED_LOG_LENGTH);
+/** Returns the error for a failed server, with the advice that fits its log. */
+function explainFailure(log: string, reason: string): SnapshotError {
   const [, advice = 'check the settings in "drill"'] =
     KNOWN_FAILURES.find(([pattern]) => pattern.test(log)) ?? [];
   return new SnapshotError('failed', `isolated server: ${reason}`, { advice });

@@ -50,6 +50,7 @@ export interface Flags {
   readonly sidecar?: boolean;
   readonly sign?: boolean;
   readonly since?: Date;
+  readonly sizes?: boolean;
   readonly snapshot?: string;
   readonly to?: string;
   readonly versions?: boolean;
@@ -65,6 +66,14 @@ export interface Flags {
 export interface CommandContext extends ParsedCommand, DaemonSignals {
   readonly host: Host;
   readonly progress: Progress;
+}
+
+/**
+ * Whether a command reports in log lines instead of printing its result as text. Only `--once` does, which is a flag
+ * of the default command, `daemon`. It does not if a person reads all its output in a terminal.
+ */
+export function writesLog({ name, flags, host }: Pick<CommandContext, 'name' | 'flags' | 'host'>): boolean {
+  return name === 'daemon' && (flags.json === true || !host.isStdoutTerminal || !host.isStderrTerminal);
 }
 
 /** What each file in `commands/` exports. */

@@ -46,7 +46,7 @@ export async function delegateOnce(
   const { answer } = response;
   if ('code' in answer && (answer.code === 'no_daemon' || answer.code === 'stopped')) return undefined;
 
-  log.info({ event: 'daemon_asked' }, 'the daemon on this host has done this run');
+  log.info({ event: 'daemon_asked' }, 'asked the running daemon for the snapshot; its result follows');
   logOutcome(log, response);
   return response;
 }

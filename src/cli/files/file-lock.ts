@@ -4,7 +4,7 @@ import { pause } from '../../base/time/clock.ts';
 import { HOUR_MS } from '../../base/units.ts';
 import { type Lock, lock } from '../../cluster/lock.ts';
 import { hasCode, ignoreCodes, SnapshotError, throwIfAborted } from '../../errors.ts';
-import type { CommandContext } from '../context.ts';
+import { type CommandContext, writesLog } from '../context.ts';
 
 /**
  * How long a command waits for the lock. After this time, the other process probably hangs, so this command
@@ -33,7 +33,8 @@ export async function withFileLock<Result>(
   }
 }
 
-async function waitForLock(path: string, log: Log, { name, host, stop }: CommandContext): Promise<Lock> {
+async function waitForLock(path: string, log: Log, context: CommandContext): Promise<Lock> {
+  const { host, stop } = context;
   const options: Parameters<typeof lock>[0] = {
     directory: dirname(path),
     name: `command-${basename(path, '.json')}`,
@@ -51,9 +52,7 @@ async function waitForLock(path: string, log: Log, { name, host, stop }: Command
       if (!hasCode(error, 'already_running') || performance.now() > deadlineMs) throw error;
       if (attempt === 1) {
         const message = `waiting for another command: ${error.message}`;
-        // `--once` (internally the command `daemon`) writes a log. The other commands have no log, so they
-        // print the message to stderr.
-        if (name === 'daemon') log.info({ event: 'run_waiting' }, message);
+        if (writesLog(context)) log.info({ event: 'run_waiting' }, message);
         else host.err(`${message}\n`);
       }
     }

@@ -18,7 +18,8 @@ export async function parseCommandLine(host: Host): Promise<ParsedCommand | unde
     : [];
   const program = createProgram(driverNames);
 
-  const [first, ...rest] = host.argv;
+  const { sharedFlags, words } = splitLeadingFlags(host.argv);
+  const [first, ...rest] = words;
   if (first === 'complete') {
     host.out(complete(host.env.COMP_LINE ?? '', program));
     return undefined;
@@ -40,14 +41,28 @@ export async function parseCommandLine(host: Host): Promise<ParsedCommand | unde
       parsed = { name: command.name(), args: command.args, flags: command.opts() };
     });
 
+  // Commander only accepts a command's flags after its name.
+  const argv =
+    first && listCommandNames(program).includes(first) ? [first, ...sharedFlags, ...rest] : host.argv;
   try {
-    await program.parseAsync(first === 'help' ? [...rest, '--help'] : host.argv, { from: 'user' });
+    await program.parseAsync(first === 'help' ? [...rest, '--help'] : argv, { from: 'user' });
   } catch (error) {
     if (!(error instanceof CommanderError)) throw error;
     if (error.exitCode === 0) return undefined;
     throw toUsageError(error);
   }
   return parsed && withConfigArgument(parsed, program);
+}
+
+/** Separates the flags that every command has, such as `--config FILE`, from the start of the arguments. */
+function splitLeadingFlags(argv: readonly string[]) {
+  let count = 0;
+  for (;;) {
+    const word = argv[count] ?? '';
+    if (word === '--config' || word === '--cluster') count += 2;
+    else if (/^--(?:json$|config=|cluster=)/.test(word)) count += 1;
+    else return { sharedFlags: argv.slice(0, count), words: argv.slice(count) };
+  }
 }
 
 /** Shortens commander's message, and points to the help unless the message already has a hint. */

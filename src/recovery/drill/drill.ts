@@ -123,7 +123,7 @@ async function checkBeforeKeys(
 }
 
 const NOT_IN_SNAPSHOT_REMINDER =
-  "back these up separately: the server's configuration, its plugins, and any keys in an HSM";
+  "a snapshot does not contain the server's configuration, plugins or HSM keys, so they need their own backup";
 
 export async function drillSnapshot(recovery: Recovery, options: DrillOptions): Promise<DrillReport> {
   const progress = new DrillProgress();

@@ -42,6 +42,11 @@ describe('help', () => {
     }
   });
 
+  it('names the flags that need no command', async () => {
+    const { stdout } = await runCommand(['--help']);
+    for (const flag of ['--config', '--once', '--reload', '--version']) expect(stdout).toContain(flag);
+  });
+
   it('lists every kind of destination for init', async () => {
     const { stdout } = await runCommand(['help', 'init']);
     for (const name of DRIVERS_BY_NAME.keys()) expect(stdout).toMatch(new RegExp(`\\b${name}\\b`));
@@ -56,7 +61,7 @@ it.each([
   ['verfy', 'unknown command "verfy": did you mean "verify"?'],
   ['me', 'unknown command "me": see "vault-snapshotd help"'],
   ['help lst', 'unknown command "lst": did you mean "list"?'],
-  ['--config a.json status', 'write "status" before its flags'],
+  ['--once status', 'write "status" before its flags'],
   ['help me', 'unknown command "me"'],
   ['list --destinatio x', "unknown option '--destinatio' (Did you mean --destination?)"],
   ['--onec', "unknown option '--onec' (Did you mean --once?)"],
@@ -91,6 +96,16 @@ it.each([
   const fixture = await createCliFixture();
   const { stdout } = await fixture.call(['report', '--since', time]);
   expect(stdout).toMatch(/^since 2026-01-02 03:04:00Z/);
+});
+
+it.each([
+  '--config FILE verify --json',
+  '--json --config=FILE verify --all',
+])('accepts the flags of every command before its name: %s', async (words) => {
+  const fixture = await createCliFixture();
+  await fixture.put(0);
+  const { code, stdout } = await runCommand(words.replace('FILE', fixture.config).split(' '));
+  expect({ code, ...JSON.parse(stdout) }).toMatchObject({ code: 0, rows: [{ result: 'intact' }] });
 });
 
 describe('configuration', () => {

@@ -210,7 +210,7 @@ const KEY_ADVICE =
 const STATIC_DAMAGE_ADVICE = advise`do not restore it. Run ${cli('snapshot')} on the leader to replace it,
   then ${cli('verify')}`;
 
-export interface VerifyOptions extends Pick<VerifySnapshotOptions, 'onBytes' | 'onProgress'> {
+export interface VerifyOptions extends Pick<VerifySnapshotOptions, 'onBytes' | 'onProgress' | 'onRecord'> {
   /** Whether to store the result in a marker file at the destination, where other hosts see it. */
   readonly isMarked?: boolean;
   /** Whether a catalog or a listing shows that the snapshot had a manifest. */

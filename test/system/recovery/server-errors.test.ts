@@ -20,6 +20,12 @@ const BANNER = `==> Vault server configuration:
 const NOISE = `${TIME} [INFO]  core: successfully mounted: type=kv path=secret/\n`.repeat(60);
 const LONG_REASON = `AccessDenied: ${'a long explanation, '.repeat(40)}and its end`;
 
+async function createFailingServer(output: string): Promise<string> {
+  const binary = join(await scratchDirectory(), 'vault');
+  await writeFile(binary, `#!/bin/sh\ncat >&2 <<'END'\n${output}END\nexit 1\n`, { mode: 0o755 });
+  return binary;
+}
+
 async function waitForFailure(binary: string, text: string): Promise<SnapshotError> {
   const options = { directory: await scratchDirectory(), ownCommand: ['true'] };
   await mkdir(join(options.directory, 'data'));
@@ -62,8 +68,7 @@ it.each([
     error: 'Error: "[secret]" and [secret] are invalid for key unseal',
   },
 ])('quotes $what', async ({ output, error }) => {
-  const binary = join(await scratchDirectory(), 'vault');
-  await writeFile(binary, `#!/bin/sh\ncat >&2 <<'END'\n${output}END\nexit 1\n`, { mode: 0o755 });
+  const binary = await createFailingServer(output);
   const stanzas = 'seal "transit" {\n  token = "open-sesame"\n  key_name = "unseal"\n}';
   expect((await waitForFailure(binary, stanzas)).message).toBe(`isolated server: ${error}`);
 });
@@ -74,4 +79,13 @@ it('quotes the syntax error of a real server, but not the secret that lacks its 
     'seal "transit" { token = sesame }',
   );
   expect(message).toMatch(/^isolated server: error loading configuration from .* IDENT \[secret\]$/);
+});
+
+it('names the unit for drills if another unit does not allow an isolated server', async () => {
+  // This is what setpriv prints under the system call filter of the daemon's unit.
+  const refusal = 'setpriv: activate capabilities: Operation not permitted';
+  expect(await waitForFailure(await createFailingServer(`${refusal}\n`), '')).toMatchObject({
+    message: `isolated server: ${refusal}`,
+    advice: expect.stringContaining('vault-snapshotd-drill.service'),
+  });
 });

@@ -21,6 +21,7 @@ export const RECOVERY_CONFIG_PATH = '/etc/vault-snapshotd/recovery.json';
 export interface Flags {
   readonly all?: boolean;
   readonly allowLowerThreshold?: boolean;
+  readonly ask?: string;
   readonly before?: Date;
   readonly cluster?: string;
   readonly config?: string;

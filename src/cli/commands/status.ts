@@ -1,4 +1,6 @@
 import { formatBytes } from '../../base/units.ts';
+import { LOG_ONLY_ADVICE } from '../../monitoring/alerts/log-only.ts';
+import { listNames } from '../../monitoring/problems/problem.ts';
 import { summarizeFleet } from '../../monitoring/status.ts';
 import { selectNamed } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
@@ -12,7 +14,15 @@ export async function run(context: CommandContext): Promise<Result> {
   const results = clusters.map(({ key, destinations, problems }) =>
     withCluster(key, { rows: destinations.map((row) => ({ ...row })), problems }),
   );
-  return { ...mergeResults(results), summary: summarize(status, clusters) };
+  return { ...mergeResults(results), summary: [...summarize(status, clusters), ...noteLogOnly(clusters)] };
+}
+
+/** Returns one line for all clusters whose alerts nobody might get. */
+function noteLogOnly(clusters: DaemonStatus['clusters']): readonly string[] {
+  const names = clusters.filter(({ only_logs_alerts }) => only_logs_alerts).map(({ cluster }) => cluster);
+  if (names.length === 0) return [];
+  const subject = names.length === clusters.length ? 'alerts' : `alerts about ${listNames(names)}`;
+  return [`${subject} only reach the log. ${LOG_ONLY_ADVICE}`];
 }
 
 function summarize({ now }: DaemonStatus, clusters: DaemonStatus['clusters']): readonly string[] {

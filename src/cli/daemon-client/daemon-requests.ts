@@ -37,6 +37,7 @@ const ClusterStatusSchema = v.object({
   destinations: v.array(DestinationRowSchema),
   last_drill: v.optional(LastDrillSchema),
   emergency_kit: v.optional(v.string()),
+  only_logs_alerts: ClusterStateSchema.entries.only_logs_alerts,
   notes: v.array(v.string()),
 });
 

@@ -1,4 +1,5 @@
 import { toShellWord } from '../../base/text/shell-word.ts';
+import { PRIVATE_DIRECTORY } from '../../configuration/service.ts';
 import type { CanaryPath } from '../../vault/canary.ts';
 
 interface RoleScriptInput {
@@ -27,8 +28,14 @@ export function renderRoleScript(input: RoleScriptInput): string {
     `kv=${toShellWord(canary.mount)}`,
     `kv_namespace=${toShellWord(canary.namespace ?? '')}`,
   ].join('\n');
-  const lastStep = usesAppRole ? CREATE_APP_ROLE : MENTION_POLICY;
-  return `${[HEADER, defaults.join('\n'), mounts, LOG_IN, WRITE_POLICY, lastStep].join('\n\n')}\n`;
+  const steps = usesAppRole
+    ? [READ_FLAG, LOG_IN, unlessRotating(`${WRITE_POLICY}\n\n${WRITE_ROLE}`), SAVE_IDS, EXPLAIN_ROTATION]
+    : [LOG_IN, WRITE_POLICY, MENTION_POLICY];
+  return `${[HEADER, defaults.join('\n'), mounts, ...steps].join('\n\n')}\n`;
+}
+
+function unlessRotating(commands: string): string {
+  return `if [ "$1" != --rotate ]; then\n${commands.replaceAll(/^(?=.)/gm, '  ')}\nfi`;
 }
 
 const HEADER = `#!/bin/sh
@@ -36,18 +43,26 @@ const HEADER = `#!/bin/sh
 # and roles, and enable auth methods and secrets engines. Running it again is safe.
 set -e
 umask 077
-directory=$(dirname "$0")
+trap 'exit 130' HUP INT TERM
+directory=$(CDPATH= cd "$(dirname "$0")" && pwd)
 PATH=$PATH:/usr/local/bin
 cli=$(command -v vault || command -v bao) || { echo 'cannot find "vault" or "bao" in PATH' >&2; exit 1; }`;
+
+const READ_FLAG = `# With --rotate, the script only creates a new secret ID, and leaves the policy and the role as they are.
+case $* in
+  '' | --rotate) ;;
+  *) echo "usage: $0 [--rotate]" >&2; exit 2 ;;
+esac
+role=auth/$auth/role/vault-snapshotd`;
 
 const LOG_IN = `if [ -z "$VAULT_TOKEN$BAO_TOKEN" ] && ! "$cli" token lookup >/dev/null 2>&1; then
   if [ -t 0 ]; then
     trap 'stty echo' EXIT
-    trap 'exit 130' INT TERM
     stty -echo
   fi
   printf 'Your Vault token: ' >&2
   read -r VAULT_TOKEN || [ -n "$VAULT_TOKEN" ] || { echo 'none given: set VAULT_TOKEN' >&2; exit 1; }
+  [ ! -t 0 ] || stty echo
   echo >&2
   export VAULT_TOKEN
 fi`;
@@ -61,21 +76,53 @@ case $engine in
   *) sed "s|$kv/data/|$kv/|" "$directory/snapshot-policy.hcl" | "$cli" policy write vault-snapshotd - ;;
 esac`;
 
-const CREATE_APP_ROLE = `role=auth/$auth/role/vault-snapshotd
-"$cli" read "sys/auth/$auth" >/dev/null 2>&1 || "$cli" auth enable -path="$auth" approle
+const WRITE_ROLE = `"$cli" read "sys/auth/$auth" >/dev/null 2>&1 || "$cli" auth enable -path="$auth" approle
 # An existing role keeps its other policies. They are printed as "[first second]".
 policies=$("$cli" read -field=token_policies $role 2>/dev/null | tr -d '[]')
 policies=$(printf '%s\\n' vault-snapshotd $policies | sort -u | paste -sd, -)
-"$cli" write $role token_policies="$policies" token_ttl=1h
-"$cli" read -field=role_id $role/role-id >"$directory/.role-id"
-"$cli" write -force -field=secret_id $role/secret-id >"$directory/.secret-id"
+"$cli" write $role token_policies="$policies" token_ttl=1h`;
+
+const SAVE_IDS = `# Replaces a file in one step, and keeps its owner, mode and ACLs. A new file gets those of the signing key.
+save() {
+  file=$(readlink -f "$directory/$1")
+  [ -e "$file" ] && model=$file || model=$directory/snapshot-signing-key
+  temporary=$(mktemp "$(dirname "$file")/.$1.XXXXXX")
+  trap 'rm -f "$temporary"' EXIT
+  printf %s "$2" >"$temporary"
+  sync "$temporary"
+  cp --attributes-only --preserve=mode,ownership "$model" "$temporary"
+  mv -f "$temporary" "$file"
+}
+
+# The accessor identifies the old secret ID without revealing it. Vault has none for an invalid ID.
+old_id=$(cat "$directory/snapshot-secret-id" 2>/dev/null) || true
+accessor=$([ -z "$old_id" ] || printf %s "$old_id" |
+  "$cli" write -field=secret_id_accessor $role/secret-id/lookup secret_id=- 2>/dev/null) || true
 
 # Working credentials are only replaced once Vault has returned both new ones.
-for name in role-id secret-id; do
-  chgrp --reference="$directory/snapshot-signing-key" "$directory/.$name"
-  chmod --reference="$directory/snapshot-signing-key" "$directory/.$name"
-  mv "$directory/.$name" "$directory/snapshot-$name"
-done
+role_id=$("$cli" read -field=role_id $role/role-id)
+secret_id=$("$cli" write -force -field=secret_id $role/secret-id)
+[ -n "$role_id" ] && [ -n "$secret_id" ] || { echo 'Vault has returned an empty ID' >&2; exit 1; }
+save snapshot-role-id "$role_id"
+save snapshot-secret-id "$secret_id"
 echo "Saved the role ID and a new secret ID in $directory"`;
+
+const EXPLAIN_ROTATION = `[ -n "$old_id" ] || exit 0
+echo
+if [ "$directory" = ${PRIVATE_DIRECTORY} ]; then
+  echo '# Copy them to each other node. The daemons need no restart:'
+  echo "sudo tar --acls -chC $directory snapshot-role-id snapshot-secret-id |"
+  echo "  ssh NODE sudo tar --acls -xC $directory"
+else
+  echo '# Copy them to every node, for example by running your Ansible playbook.'
+fi
+echo
+echo '# An old secret ID keeps working until it expires or you destroy it.'
+case $accessor in
+  *-*-*-*-*)
+    echo '# Once "vault-snapshotd check" passes on every node with the new one, run:'
+    echo "$(basename "$cli") write $role/secret-id-accessor/destroy secret_id_accessor=$accessor" ;;
+  *) echo '# Vault did not find yours, or your token cannot look it up.' ;;
+esac`;
 
 const MENTION_POLICY = `echo 'Add the policy "vault-snapshotd" to the role or the token of the daemon.'`;

@@ -241,6 +241,8 @@ export const ClusterStateSchema = v.object({
       exit: v.optional(FailureSchema),
     }),
   ),
+  /** Whether alerts only reach the log, and nothing has requested the metrics either. This is never saved. */
+  only_logs_alerts: v.optional(v.literal(true)),
   /** Whether the daemon's first requests to its secret stores are still in progress. This is never saved. */
   awaits_secret_stores: v.optional(v.literal(true)),
   /** Why this standby cannot use the signing key or the public keys of the setting `encrypt`. */

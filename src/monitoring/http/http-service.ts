@@ -61,6 +61,7 @@ export class HttpService {
   readonly #log: Log;
   #closeControlServer: (() => void) | undefined;
   #closePublicServer: (() => void) | undefined;
+  #hasServedMetrics = false;
   readonly #mutex = new Semaphore(1);
   /**
    * The servers that could not be opened, each with the timer of its retry. The key is the log event of the
@@ -72,6 +73,11 @@ export class HttpService {
     this.#socketPath = socketPath;
     this.#source = source;
     this.#log = log;
+  }
+
+  /** Whether a tool such as Prometheus has requested the metrics since the process started. */
+  get hasServedMetrics(): boolean {
+    return this.#hasServedMetrics;
   }
 
   get failure(): Failure | undefined {
@@ -189,7 +195,10 @@ export class HttpService {
         return clusters.some((state) => isStuck(state, now))
           ? textReply(503, 'a cluster has not been checked for an hour')
           : textReply(200, 'alive');
-      if (path === '/metrics') return { status: 200, type: METRICS_TYPE, body: renderMetrics(clusters, now) };
+      if (path === '/metrics') {
+        this.#hasServedMetrics = true;
+        return { status: 200, type: METRICS_TYPE, body: renderMetrics(clusters, now) };
+      }
       if (path === '/status') {
         const body = `${JSON.stringify(buildStatus(clusters, now), null, 2)}\n`;
         return { status: 200, type: 'application/json', body };

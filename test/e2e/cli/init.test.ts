@@ -1,7 +1,7 @@
 // Follows the instructions that `init` prints against a real Vault, and then takes a snapshot.
 
 import { spawnSync } from 'node:child_process';
-import { mkdir, symlink } from 'node:fs/promises';
+import { chmod, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { expect, it } from 'vitest';
 import { snapshotsIn } from '../../support/fixtures/program-fixture.ts';
@@ -31,6 +31,68 @@ it('prepares a canary in a namespace', async () => {
   const { status } = await vault.request('GET', 'team/kv/data/check_timestamp', undefined, vault.rootToken);
   expect(status).toBe(200);
 });
+
+it('rotates the secret ID, keeps its mode and the policy, and says how to destroy the old one', async () => {
+  const vault = await vaultForTest();
+  const { runScript, shell, secretFile, out } = await createRole(vault);
+  const oldId = await readFile(secretFile, 'utf8');
+  const role_id = await readFile(join(out, 'snapshot-role-id'), 'utf8');
+  const logIn = async (secret_id: string) =>
+    (await vault.request('POST', 'auth/approle/login', { role_id, secret_id })).status;
+  await chmod(secretFile, 0o440);
+  await vault.write('sys/policies/acl/vault-snapshotd', { policy: '# Changed by the operator.' });
+
+  const { status, stdout, stderr } = runScript('--rotate');
+
+  expect(status, stderr).toBe(0);
+  const newId = await readFile(secretFile, 'utf8');
+  expect((await stat(secretFile)).mode & 0o777).toBe(0o440);
+  expect(shell('vault policy read vault-snapshotd').stdout).toContain('Changed by the operator');
+  for (const id of [oldId, newId]) expect(stdout + stderr).not.toContain(id);
+  expect([await logIn(oldId), await logIn(newId)]).toEqual([200, 200]);
+  expect(shell(/^vault write .*destroy.*$/m.exec(stdout)?.[0] ?? 'false').status).toBe(0);
+  expect([await logIn(oldId), await logIn(newId)]).toEqual([400, 200]);
+});
+
+it('keeps the working secret ID if the rotation fails or is interrupted', async () => {
+  const { runScript, secretFile, out, bin } = await createRole(await vaultForTest());
+  const read = async () => ({ id: await readFile(secretFile, 'utf8'), files: await readdir(out) });
+  const before = await read();
+  const server = await serverBinary(TESTED_SERVER);
+  const insteadOfSecretId = (action: string) =>
+    `case "$*" in *-field=secret_id\\ *) ${action} ;; *) exec ${server} "$@" ;; esac`;
+  const failures = [
+    ['vault', insteadOfSecretId('exit 2')],
+    ['vault', insteadOfSecretId('exit 0')],
+    ['vault', insteadOfSecretId('printf half; exit 130')],
+    ['mv', 'kill -TERM $PPID'],
+  ] as const;
+
+  for (const [program, commands] of failures) {
+    await writeFile(join(bin, 'vault'), `#!/bin/sh\nexec ${server} "$@"\n`);
+    await writeFile(join(bin, program), `#!/bin/sh\n${commands}\n`, { mode: 0o755 });
+    expect(runScript('--rotate').status, commands).not.toBe(0);
+    expect(await read(), commands).toEqual(before);
+  }
+});
+
+/** Runs `init` and its script. The programs in `bin` take precedence over those of the host. */
+async function createRole(vault: VaultNode) {
+  const [out, bin] = [await scratchDirectory(), await scratchDirectory()];
+  const wrapper = `#!/bin/sh\nexec ${await serverBinary(TESTED_SERVER)} "$@"\n`;
+  await writeFile(join(bin, 'vault'), wrapper, { mode: 0o755 });
+  await runProgram(['init', 'local', '--out', out]);
+  const env = {
+    PATH: `${bin}:/usr/bin:/bin`,
+    HOME: bin,
+    VAULT_ADDR: vault.address,
+    VAULT_TOKEN: vault.rootToken,
+  };
+  const shell = (command: string) => spawnSync('sh', ['-c', command], { encoding: 'utf8', env });
+  const runScript = (flag = '') => shell(`${out}/create-role.sh ${flag}`);
+  expect(runScript()).toMatchObject({ status: 0 });
+  return { out, bin, shell, runScript, secretFile: join(out, 'snapshot-secret-id') };
+}
 
 async function expectWorkingSetup(
   vault: VaultNode,

@@ -86,6 +86,15 @@ async function startFleet(vault: { readonly address: string }, keysOf = (_name: 
   };
 }
 
+it('notes that alerts only reach the log, until the metrics are scraped', async () => {
+  const [port] = await freePorts(1);
+  const { fixture } = await startDaemonWithVault({ listen: { address: `127.0.0.1:${port}` } });
+  const note = expect.stringContaining('alerts only reach the log');
+  expect(await fixture.call(['status'])).toMatchObject({ code: 0, stdout: note });
+  await (await fetch(`http://127.0.0.1:${port}/metrics`)).text();
+  expect((await fixture.call(['status'])).stdout).not.toEqual(note);
+});
+
 it('takes snapshots at startup, on SIGUSR1 and on request, and reports its status', async () => {
   const { fixture, host, ended, untilLogged, until } = await startDaemonWithVault({}, ['a', 'b']);
   host.send('SIGUSR1');
@@ -105,7 +114,7 @@ it('takes snapshots at startup, on SIGUSR1 and on request, and reports its statu
   const status = await fixture.call(['status']);
   expect(status.code).toBe(0);
   expect(normalizeOutput(status.stdout, fixture)).toMatch(
-    /^vault-cluster-1: all good: latest snapshot .* old, 2 destinations up to date\nvault-0: leader: .* \(checked \d+s ago\)\n\nDESTINATION .*\na {2}good {2}TIME .*\nb {2}good {2}TIME .*\n$/,
+    /^vault-cluster-1: all good: latest snapshot .* old, 2 destinations up to date\nvault-0: leader: .* \(checked \d+s ago\)\nalerts only reach the log[^]*?\n\nDESTINATION .*\na {2}good {2}TIME .*\nb {2}good {2}TIME .*\n$/,
   );
 
   // A missing snapshot is a problem until an operator accepts it.

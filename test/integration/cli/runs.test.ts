@@ -219,8 +219,9 @@ describe('check', () => {
           'local  ok  wrote, listed, read and deleted HOME/local/vault-snapshotd-PROBE',
           ' *ok  refuses to overwrite',
           ' *ok  .* free.*"retain".*',
-          'encryption  ok  off: .*',
-          'signatures  ok  off: .*',
+          'alerts  note  alerts only reach the log.*',
+          'encryption  note  off: .*',
+          'signatures  note  off: .*',
           'clock  ok  less than a minute from vault',
         ].join('\n'),
       ),
@@ -248,7 +249,7 @@ describe('check', () => {
     const [problem] = problems;
     expect({ code, problem }).toMatchObject({
       code: 78,
-      problem: { subject: 'alerts', message: 'no webhook or email address is configured' },
+      problem: { subject: 'alerts', message: 'no webhook, email address or heartbeat is configured' },
     });
   });
 
@@ -515,7 +516,13 @@ describe('init', () => {
       runCommand(['init', 'local', `path=${join(out, 'snaps')}`, '--out', out, ...extraArgs]);
     const { code, stdout, stderr } = await init();
     expect(code).toBe(0);
-    const files = ['create-role.sh', 'snapshot-policy.hcl', 'snapshot-signing-key', 'snapshot.json'];
+    const files = [
+      'create-role.sh',
+      'snapshot-policy.hcl',
+      'snapshot-signing-key',
+      'snapshot.env',
+      'snapshot.json',
+    ];
     expect((await readdir(out)).sort()).toEqual(files);
     for (const file of files) expect(stdout).toContain(join(out, file));
     expect(stderr).toContain(`\n${out}/create-role.sh\n`);

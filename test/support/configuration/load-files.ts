@@ -1,4 +1,4 @@
-import { mkdir, writeFile } from 'node:fs/promises';
+import { chmod, mkdir, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { Clock } from '../../../src/base/time/clock.ts';
 import type { TrustedUsers } from '../../../src/base/users/trusted-file.ts';
@@ -17,7 +17,7 @@ interface Options {
   readonly env?: Readonly<Record<string, string>>;
   readonly isForRuns?: boolean;
   readonly running?: ReadonlySet<string>;
-  /** File modes by path. The default is 0600. */
+  /** File modes by path. The default is 0600, and 0755 for the directory itself, whose path is `.`. */
   readonly modes?: Readonly<Record<string, number>>;
   readonly clock?: Clock;
   readonly trustedUsers?: TrustedUsers;
@@ -35,6 +35,7 @@ export async function writeAndLoad(
   { modes = {}, env = {}, running = new Set(), ...options }: Options = {},
 ) {
   const directory = await scratchDirectory();
+  await chmod(directory, modes['.'] ?? 0o755);
   const contents = typeof files === 'string' ? { 'snapshot.json': files } : files;
   for (const [path, text] of Object.entries(contents)) {
     await mkdir(dirname(join(directory, path)), { recursive: true });

@@ -11,10 +11,11 @@ import { MINIO, serverBinary, VAULT } from '../../support/servers/install/binari
 
 export const CA_FILE = '/etc/ssl/vault-ca.pem';
 export const BUCKET = 'acme-vault-snapshots';
-export const S3_VARIABLES = `AWS_ENDPOINT_URL=http://127.0.0.1:9000
-AWS_ACCESS_KEY_ID=test-access-key
-AWS_SECRET_ACCESS_KEY=test-secret-key
-`;
+export const S3_ENDPOINT = 'AWS_ENDPOINT_URL=http://127.0.0.1:9000';
+export const S3_KEYS = { id: 'test-access-key', secret: 'test-secret-key' };
+export const WEBHOOK_URL = 'http://127.0.0.1:9100/secret-hook';
+/** The webhook appends each request to this file. */
+export const ALERTS_FILE = '/srv/alerts';
 
 const USER = 'engineer';
 const CHECKOUT = `/home/${USER}/vault-snapshotd`;
@@ -37,9 +38,19 @@ const SUDO = `#!/bin/sh
 exec /usr/lib/setpriv-as-root --reuid=0 --regid=0 --clear-groups env -i PATH=/usr/sbin:/usr/bin "$@"
 `;
 
+/** Handles one HTTP request on stdin. */
+const WEBHOOK = `#!/bin/sh
+read -r request
+while read -r name value && [ -n "$value" ]; do
+  case $name in [Cc]ontent-[Ll]ength:) length=$(echo "$value" | tr -dc 0-9) ;; esac
+done
+echo "$request $(head -c "$length")" >>${ALERTS_FILE}
+printf 'HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\nConnection: close\\r\\n\\r\\n'
+`;
+
 /**
  * The host of someone who reads the README: a booted Debian with HashiCorp Vault on its usual port, an S3
- * server and an ordinary user. It has neither Node nor vault-snapshotd.
+ * server, a webhook and an ordinary user. It has neither Node nor vault-snapshotd.
  */
 export class ReadmeHost {
   readonly system: BootedSystemd;
@@ -57,7 +68,7 @@ export class ReadmeHost {
     onTestFinished(() => system.end());
     const host = new ReadmeHost(system);
     await host.#addUser();
-    await Promise.all([host.#startVault(), host.#startS3()]);
+    await Promise.all([host.#startVault(), host.#startS3(), host.#startWebhook()]);
     return host;
   }
 
@@ -126,6 +137,21 @@ export class ReadmeHost {
     await until('Vault to become active', () => this.must('vault policy list'));
   }
 
+  async #startWebhook(): Promise<void> {
+    const { system } = this;
+    await writeFile(system.path('/usr/bin/webhook'), WEBHOOK, { mode: 0o755 });
+    const listen = [
+      'systemd-socket-activate',
+      '--accept',
+      '--inetd',
+      `--listen=${new URL(WEBHOOK_URL).host}`,
+    ];
+    await system.must('systemd-run', '--unit=webhook', ...listen, '/usr/bin/webhook');
+    await until('the webhook to start', () =>
+      system.must('journalctl', '--unit=webhook', '--grep=^Listening'),
+    );
+  }
+
   async #startS3(): Promise<void> {
     const { system } = this;
     await cp(await serverBinary(MINIO), system.path('/usr/bin/minio'));
@@ -135,8 +161,8 @@ export class ReadmeHost {
     const env = [
       'HOME=/root',
       'MINIO_CI_CD=1',
-      'MINIO_ROOT_USER=test-access-key',
-      'MINIO_ROOT_PASSWORD=test-secret-key',
+      `MINIO_ROOT_USER=${S3_KEYS.id}`,
+      `MINIO_ROOT_PASSWORD=${S3_KEYS.secret}`,
     ];
     await system.must('systemd-run', '--unit=minio', 'env', ...env, 'minio', 'server', '/srv/s3');
     await until('MinIO to start', () => system.must('journalctl', '--unit=minio', '--grep=^API: '));

@@ -1,5 +1,5 @@
-// Follows "Run it on your cluster" in the README word by word. The test only fills in the placeholders, and
-// supplies the S3 endpoint and credentials.
+// Follows "Run it on your cluster" in the README word by word. The test only fills in the placeholders,
+// answers the questions, and supplies the S3 endpoint.
 
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -10,7 +10,15 @@ import { beforeAll, expect, it } from 'vitest';
 import { until } from '../../support/helpers/wait.ts';
 import { type Block, blocksOf, missingLines } from '../../support/repository/docs-blocks.ts';
 import { ROOT } from '../../support/repository/root.ts';
-import { BUCKET, CA_FILE, ReadmeHost, S3_VARIABLES } from './readme-host.ts';
+import {
+  ALERTS_FILE,
+  BUCKET,
+  CA_FILE,
+  ReadmeHost,
+  S3_ENDPOINT,
+  S3_KEYS,
+  WEBHOOK_URL,
+} from './readme-host.ts';
 
 const README = readFileSync(join(ROOT, 'README.md'), 'utf8');
 const RECOVERY_POLICY = `path "secret/data/team/db" { capabilities = ["create", "read", "update"] }
@@ -48,13 +56,26 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
 
   const token = await host.must('printf %s "$VAULT_TOKEN"');
   const terminal = host.openTerminal(`set -e; umask 077; ${fill(GENERATE!.commands)}`);
-  await terminal.until('Your Vault token: ');
-  terminal.type(`${token}\n`);
+  const answers = {
+    'Webhook URL': WEBHOOK_URL,
+    'S3 access key ID': S3_KEYS.id,
+    'S3 secret access key': S3_KEYS.secret,
+    'Your Vault token: ': token,
+  };
+  for (const [question, answer] of Object.entries(answers)) {
+    await terminal.until(question);
+    terminal.type(`${answer}\n`);
+  }
   expect(await terminal.ended, terminal.screen).toBe(0);
-  expect(terminal.screen).not.toContain(token);
-  await addS3Variables(host, '/etc/vault-snapshotd');
+  for (const answer of Object.values(answers)) expect(terminal.screen).not.toContain(answer);
+  await host.must(`echo ${S3_ENDPOINT} | sudo tee -a /etc/vault-snapshotd/snapshot.env`);
   await writeFile(host.system.path('/usr/bin/ssh'), SSH, { mode: 0o755 });
   for (const block of [COPY!, ...CHECK_AND_START]) await follow(host, block);
+  expect(await host.must(`sudo cat ${ALERTS_FILE}`)).toMatch(/^POST \/secret-hook [^\n]*test alert[^\n]*\n$/);
+  expect(await host.must('sudo stat -c "%U:%G %a" /etc/vault-snapshotd/snapshot.env')).toBe(
+    'root:vault-snapshotd 640\n',
+  );
+  await expectRotationToWork(host, token);
 
   const checked = await host.must('sudo vault-snapshotd check');
   expect(checked).toMatch(/^signatures +ok +the signing key matches/m);
@@ -66,7 +87,9 @@ it('leads from a clone to a healthy daemon that logs no warnings', async () => {
   expect(rows.length).toBeOneOf([2, 3]);
   for (const { name } of rows.slice(-2)) await host.must(`sudo ls /srv/s3/${BUCKET}/raft_snapshots/${name}`);
   await host.must('sudo vault-snapshotd verify --all');
-  expect(await host.must('sudo vault-snapshotd status')).toContain(': all good: ');
+  const status = await host.must('sudo vault-snapshotd status');
+  expect(status).toContain(': all good: ');
+  expect(status + checked).not.toContain('only reach');
   expect(await host.must('systemctl is-enabled vault-snapshotd')).toBe('enabled\n');
   for (const command of ['status', 'list'])
     expect(await host.must(`vault-snapshotd ${command} 2>&1 || true`)).toContain(
@@ -88,7 +111,7 @@ it('runs a hand-written configuration, and recommends a safer place for it', asy
 
   await host.must(findCommands('secrets.md', 'vault policy write'));
   await writeConfiguration(host, await host.must(findCommands('secrets.md', 'vault auth enable approle')));
-  await addS3Variables(host, '/etc/vault.d');
+  await addVariables(host, '/etc/vault.d');
   const checked = await host.system.must('sh', '-ec', findCommands('daemon.md', 'chgrp -h'));
   expect(checked).toContain('fix: move the configuration to /etc/vault-snapshotd');
   for (const block of CHECK_AND_START) await follow(host, block);
@@ -138,6 +161,26 @@ function findCommands(page: string, text: string): string {
 async function expectNoWarnings(host: ReadmeHost): Promise<void> {
   await host.must('sudo systemctl stop vault-snapshotd && sudo journalctl --sync');
   expect(await host.must('sudo journalctl --unit vault-snapshotd --priority warning --quiet')).toBe('');
+}
+
+/** Follows the guide and the commands that the script prints. The file keeps its owner, mode and ACL. */
+async function expectRotationToWork(host: ReadmeHost, token: string): Promise<void> {
+  const file = '/etc/vault-snapshotd/snapshot-secret-id';
+  await host.must(`sudo chown vault-snapshotd:root ${file}`);
+  await host.must(`echo 'a+ ${file} - - - - u:nobody:r' | sudo systemd-tmpfiles --create -`);
+  const [attributes, oldId] = [`sudo ls -l ${file} | cut -d' ' -f1-4`, await host.must(`sudo cat ${file}`)];
+  expect(await host.must(attributes)).toBe('-rw-r-----+ 1 vault-snapshotd root\n');
+
+  const printed = await host.must(`echo ${token} | ${findCommands('secrets.md', '--rotate')}`);
+  await writeFile(
+    host.system.path('/usr/bin/ssh'),
+    `#!/bin/sh -e\ncat >/tmp/input\nshift\n"$@" </tmp/input\n`,
+  );
+  await host.must(printed.slice(printed.indexOf('#')));
+
+  expect(printed).toContain('secret-id-accessor/destroy');
+  expect(await host.must(`sudo cat ${file}`)).not.toBe(oldId);
+  expect(await host.must(attributes)).toBe('-rw-r-----+ 1 vault-snapshotd root\n');
 }
 
 /** The user `vault` can neither read the signing key, nor make the daemon send it. */
@@ -239,8 +282,13 @@ async function writeConfiguration({ system }: ReadmeHost, printed: string): Prom
 }
 
 /** Everyone can read the new `snapshot.env`. The fix for that must not lock the service out. */
-async function addS3Variables(host: ReadmeHost, directory: string): Promise<void> {
-  await writeFile(host.system.path(`${directory}/snapshot.env`), S3_VARIABLES, { mode: 0o644 });
+async function addVariables(host: ReadmeHost, directory: string): Promise<void> {
+  const variables = `${S3_ENDPOINT}
+AWS_ACCESS_KEY_ID=${S3_KEYS.id}
+AWS_SECRET_ACCESS_KEY=${S3_KEYS.secret}
+VAULT_SNAPSHOTD_NOTIFY_WEBHOOK=${WEBHOOK_URL}
+`;
+  await writeFile(host.system.path(`${directory}/snapshot.env`), variables, { mode: 0o644 });
   const { stdout, stderr } = await host.type('sudo vault-snapshotd check');
   const [, fix] = /fix: run (.*snapshot\.env)$/m.exec(`${stdout}${stderr}`) ?? [];
   expect(fix, `${stdout}${stderr}`).toBeDefined();

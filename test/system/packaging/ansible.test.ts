@@ -121,17 +121,16 @@ async function prepareControlNode(nodes: readonly HostedNode[]): Promise<string>
 
 /** Runs `init` and its script on a node, which can reach Vault, and moves the files. Returns their secrets. */
 async function generateFiles({ system, must }: HostedNode, target: string): Promise<readonly string[]> {
-  const webhook = `notify.webhook=http://127.0.0.1:1/${INLINE_SECRET}`;
-  await must(`${PROGRAM} init local tls.ca_cert=/etc/vault.d/ca.pem ${webhook} --out /root/setup`);
+  const init = `${PROGRAM} init local tls.ca_cert=/etc/vault.d/ca.pem --ask heartbeat --out /root/setup`;
+  await must(`echo http://127.0.0.1:1/${VARIABLE_SECRET} | ${init}`);
   await must('/root/setup/create-role.sh');
   await cp(system.path('/root/setup'), target, { recursive: true });
   await must('rm -r /root/setup');
-  await writeFile(
-    join(target, 'snapshot.env'),
-    `VAULT_SNAPSHOTD_NOTIFY_HEARTBEAT=http://127.0.0.1:1/${VARIABLE_SECRET}\n`,
-  );
 
   const read = (name: string) => readFile(join(target, name), 'utf8');
+  const config = JSON.parse(await read('snapshot.json'));
+  config.notify.webhook = `http://127.0.0.1:1/${INLINE_SECRET}`;
+  await writeFile(join(target, 'snapshot.json'), JSON.stringify(config, null, 2));
   const [, signingKey = ''] = (await read('snapshot-signing-key')).split('\n');
   return [
     signingKey,

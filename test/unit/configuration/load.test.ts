@@ -436,6 +436,12 @@ describe('a warning about a world-readable file', () => {
     expect((await loadValid(files, { modes, env })).ignored).toEqual([]);
   });
 
+  it('does not cover a file in a directory that other users cannot enter', async () => {
+    const files = { 'own.json': { ...LOCAL, ...LOGIN }, 'own.env': 'VAULT_TOKEN=s.x\n' };
+    const { ignored } = await loadValid(files, { modes: { '.': 0o750, 'own.env': 0o644 } });
+    expect(ignored).toEqual([]);
+  });
+
   it('also covers files with environment variables', async () => {
     const files = {
       'own.json': { ...LOCAL, ...LOGIN },

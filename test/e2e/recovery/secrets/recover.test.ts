@@ -2,7 +2,7 @@
 // server.
 
 import { createReadStream } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
+import { chmod, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { fieldOf } from '../../../../src/base/fields.ts';
@@ -486,6 +486,7 @@ describe('recover', () => {
     const wrongKeysFile = join(fixture.directory, 'wrong');
     const wrongKeys = node.keys.map((key) => key.replace(/^./, (first) => (first === '0' ? '1' : '0')));
     await writeFile(wrongKeysFile, wrongKeys.join('\n'), { mode: 0o644 });
+    await chmod(fixture.directory, 0o755);
     expect(await verify(wrongKeysFile)).toMatchObject({
       code: 1,
       problems: [{ code: 'wrong_unseal_keys' }],

@@ -87,7 +87,7 @@ async function startFleet(vault: { readonly address: string }, keysOf = (_name: 
 }
 
 it('notes that alerts only reach the log, until the metrics are scraped', async () => {
-  const [port] = await freePorts(1);
+  const [port] = await freePorts('127.0.0.1', 1);
   const { fixture } = await startDaemonWithVault({ listen: { address: `127.0.0.1:${port}` } });
   const note = expect.stringContaining('alerts only reach the log');
   expect(await fixture.call(['status'])).toMatchObject({ code: 0, stdout: note });
@@ -114,7 +114,7 @@ it('takes snapshots at startup, on SIGUSR1 and on request, and reports its statu
   const status = await fixture.call(['status']);
   expect(status.code).toBe(0);
   expect(normalizeOutput(status.stdout, fixture)).toMatch(
-    /^vault-cluster-1: all good: latest snapshot .* old, 2 destinations up to date\nvault-0: leader: .* \(checked \d+s ago\)\nalerts only reach the log[^]*?\n\nDESTINATION .*\na {2}good {2}TIME .*\nb {2}good {2}TIME .*\n$/,
+    /^vault-cluster-1: all good: latest snapshot .* old, 2 destinations up to date\nvault-0: leader: .* \(checked \d+s ago\)\nalerts only reach the log(.+\n)*.+\n\nDESTINATION .*\na {2}good {2}TIME .*\nb {2}good {2}TIME .*\n$/,
   );
 
   // A missing snapshot is a problem until an operator accepts it.

@@ -44,7 +44,7 @@ read -r request
 while read -r name value && [ -n "$value" ]; do
   case $name in [Cc]ontent-[Ll]ength:) length=$(echo "$value" | tr -dc 0-9) ;; esac
 done
-echo "$request $(head -c "$length")" >>${ALERTS_FILE}
+printf '%s\\n' "$request $(head -c "$length")" >>${ALERTS_FILE}
 printf 'HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\nConnection: close\\r\\n\\r\\n'
 `;
 

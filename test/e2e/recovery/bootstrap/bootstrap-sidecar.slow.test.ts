@@ -5,7 +5,12 @@
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { DeleteObjectCommand, GetObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
+import {
+  DeleteObjectCommand,
+  GetObjectCommand,
+  ListObjectsV2Command,
+  PutObjectCommand,
+} from '@aws-sdk/client-s3';
 import { afterAll, beforeAll, expect } from 'vitest';
 import { run } from '../../../../src/cli/run.ts';
 import { FakeHost } from '../../../support/fakes/fake-host.ts';
@@ -66,6 +71,10 @@ beforeAll(async () => {
   );
   const manifest = { Bucket: 'interrupted', Key: `raft_snapshots/manifests/${latestName}.json` };
   await client.send(new DeleteObjectCommand(manifest));
+  // The catalog that lists a snapshot is only stored after its manifest.
+  const catalogs = { Bucket: 'interrupted', Prefix: 'raft_snapshots/manifests/catalog-' };
+  const { Contents = [] } = await client.send(new ListObjectsV2Command(catalogs));
+  await client.send(new DeleteObjectCommand({ Bucket: 'interrupted', Key: Contents.at(-1)!.Key }));
   client.destroy();
 });
 

@@ -31,10 +31,13 @@ export async function parseCommandLine(host: Host): Promise<ParsedCommand | unde
   if (first === 'help' && helpTopic && !listCommandNames(program).includes(helpTopic))
     throw unknownCommandError(helpTopic, program);
 
+  const getOutHelpWidth = () => (host.isStdoutTerminal ? host.columns() : 80);
   // Keep commander from exiting and from printing errors, and record which command it has matched.
   let parsed: ParsedCommand | undefined;
   for (const command of [program, ...program.commands])
-    command.exitOverride().configureOutput({ writeOut: host.out, writeErr: () => undefined });
+    command
+      .exitOverride()
+      .configureOutput({ writeOut: host.out, writeErr: () => undefined, getOutHelpWidth });
   for (const command of program.commands)
     command.action(() => {
       parsed = { name: command.name(), args: command.args, flags: command.opts() };

@@ -4,7 +4,8 @@ import { selectNamed } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
 import { askDaemonOrWatcher } from '../daemon-client/ask-daemon.ts';
 import { DAEMON_REQUESTS, type DaemonStatus } from '../daemon-client/daemon-requests.ts';
-import { formatAge, mergeResults, type Result, withCluster } from '../result.ts';
+import { formatAge } from '../render/format-cell.ts';
+import { mergeResults, type Result, withCluster } from '../result.ts';
 
 export async function run(context: CommandContext): Promise<Result> {
   const status = await askDaemonOrWatcher(DAEMON_REQUESTS.status(), context);

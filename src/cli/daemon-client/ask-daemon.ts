@@ -183,7 +183,8 @@ export async function requestSnapshot(
     return result?.snapshot?.name;
   } catch (error) {
     const { code, message } = toExpectedError(error, context.stop);
-    if (code !== 'standby') context.host.err(`the daemon cannot take a snapshot: ${message}\n`);
+    const { printNotice } = await import('../render/print.ts');
+    if (code !== 'standby') printNotice(`the daemon cannot take a snapshot: ${message}`, context.host);
     return undefined;
   }
 }

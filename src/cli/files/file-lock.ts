@@ -54,7 +54,7 @@ async function waitForLock(path: string, log: Log, { name, host, stop }: Command
         // `--once` (internally the command `daemon`) writes a log. The other commands have no log, so they
         // print the message to stderr.
         if (name === 'daemon') log.info({ event: 'run_waiting' }, message);
-        else host.err(`${message}\n`);
+        else (await import('../render/print.ts')).printNotice(message, host);
       }
     }
     // If two processes try to take the lock at the same moment, both fail. So wait for a random time, which

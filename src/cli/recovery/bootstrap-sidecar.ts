@@ -1,10 +1,9 @@
-import { toOneLine } from '../../base/text/one-line.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { BootstrapOptions } from '../../recovery/bootstrap/restore-selected.ts';
 import { runSidecar } from '../../recovery/bootstrap/sidecar.ts';
 import { loadSingleCluster } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
-import { printError } from '../result.ts';
+import { printError, printNotice } from '../render/print.ts';
 import { withRecovery } from './recovery.ts';
 
 /** Runs `bootstrap --sidecar` until the process is asked to stop, and returns the exit code. */
@@ -21,7 +20,7 @@ export async function runSidecarCommand(context: CommandContext, options: Bootst
     signal: context.stop,
     loadConfiguration: () => loadSingleCluster(unattended),
     withRecovery: (configuration, work) => withRecovery(configuration, unattended, 'continue', work),
-    print: (line) => host.err(`${toOneLine(line)}\n`),
+    print: (line) => printNotice(line, host),
     printError: (error) => printError(error, host),
   });
   return 0;

@@ -1,7 +1,7 @@
-import { toOneLine } from '../../base/text/one-line.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { ChooseChange } from '../../recovery/secrets/search/plan.ts';
 import type { CommandContext } from '../context.ts';
+import { printNotice } from '../render/print.ts';
 import { askOperator } from './prompts.ts';
 
 const MAX_ATTEMPTS = 3;
@@ -10,10 +10,13 @@ const MAX_ATTEMPTS = 3;
 export function createChangePrompt(context: CommandContext): ChooseChange {
   const { host } = context;
   return async (path, changes, mightHaveOlder) => {
-    host.err(`\nChanges of ${toOneLine(path)}, latest first:\n`);
-    for (const [index, { what, when }] of changes.entries())
-      host.err(`${String(index + 1).padStart(3)}  ${toOneLine(what)}\n     ${when}\n`);
-    if (!mightHaveOlder) host.err('The snapshots have no older changes.\n');
+    host.err('\n');
+    printNotice(`Changes of ${path}, latest first:`, host);
+    for (const [index, { what, when }] of changes.entries()) {
+      printNotice(what, host, `${String(index + 1).padStart(3)}  `);
+      printNotice(when, host, '     ');
+    }
+    if (!mightHaveOlder) printNotice('The snapshots have no older changes.', host);
 
     const numbers = changes.length > 1 ? `1-${changes.length}` : '1';
     const question = `Go back to before which change? [${numbers}${mightHaveOlder ? ', o for older ones' : ''}, q to quit] `;

@@ -2,7 +2,6 @@
 // that open a snapshot. If it is known, the prompt ends by itself. Otherwise, an empty line ends it.
 
 import type { Secret } from '../../base/secret.ts';
-import { toOneLine } from '../../base/text/one-line.ts';
 import { tryOrUndefined } from '../../errors.ts';
 import type { SealedSnapshot } from '../../recovery/recovery.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../../snapshot/archive/archive-contents.ts';
@@ -14,6 +13,7 @@ import {
 } from '../../snapshot/barrier/barrier.ts';
 import type { EmergencyKit, UnsealKeys } from '../../snapshot/barrier/emergency-kit.ts';
 import type { CommandContext } from '../context.ts';
+import { printNotice } from '../render/print.ts';
 import { withHiddenInput } from './prompts.ts';
 import { splitIntoKeys } from './read-keys.ts';
 
@@ -27,7 +27,7 @@ export async function askForKeys(
   keySetCount: number,
   context: CommandContext,
 ): Promise<UnsealKeys> {
-  const print = (line: string) => context.host.err(`${toOneLine(line)}\n`);
+  const print = (line: string) => printNotice(line, context.host);
   const { kits } = known;
   const keys = [...known.keys];
 
@@ -75,7 +75,7 @@ async function askForKeySet(
       if (typedKeys.length === 0 && !ignoresEmptyLine) return keys;
       for (const key of typedKeys) {
         const rejection = findRejection(key, keys);
-        if (rejection) host.err(`${rejection}\n`);
+        if (rejection) printNotice(rejection, host);
         else keys.push(key);
       }
     }
@@ -88,10 +88,11 @@ async function askForKeySet(
     // The input is hidden, so without this warning, nobody would see that one key holder has pasted a whole
     // set of made-up keys.
     if (allKeys.length > threshold)
-      host.err(
+      printNotice(
         `${allKeys.length} keys were entered, ` +
           `but only ${threshold} ${threshold === 1 ? 'is' : 'are'} needed. ` +
-          'If that is unexpected, press Ctrl-C.\n',
+          'If that is unexpected, press Ctrl-C.',
+        host,
       );
     return allKeys;
   });

@@ -10,6 +10,7 @@ import { SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { ClusterFacts } from '../../snapshot/manifest.ts';
 import type { CommandContext } from '../context.ts';
+import { printQuestion } from '../render/print.ts';
 
 /** Asks a question, and returns the answer. Without a terminal, throws an error with this advice. */
 export async function askOperator(
@@ -18,7 +19,7 @@ export async function askOperator(
   { host, stop }: CommandContext,
 ): Promise<string> {
   if (!host.isStdinTerminal) throw new SnapshotError('refused', 'cannot ask without a terminal', { advice });
-  host.err(question);
+  printQuestion(question, host);
   return (await host.readLine(stop))?.trim() ?? '';
 }
 

@@ -11,7 +11,6 @@
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 
 import type { Host } from '../../base/host.ts';
-import { toOneLine } from '../../base/text/one-line.ts';
 import { openDestinations } from '../../cluster/open.ts';
 import { readSavedMemories, type SavedMemories } from '../../cluster/state/saved-memories.ts';
 import { type ClusterConfiguration, findWorldReadableSecrets } from '../../configuration/load.ts';
@@ -24,6 +23,7 @@ import { lazily } from '../../storage/storage.ts';
 import { selectNamed } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
 import { listDaemonDirectories } from '../daemon-client/ask-daemon.ts';
+import { printNotice } from '../render/print.ts';
 import { formatCommandFor } from './format-command.ts';
 import { askForKeys } from './key-prompt.ts';
 import { confirm } from './prompts.ts';
@@ -58,7 +58,7 @@ export async function withRecovery<Result>(
       recallMemories: lazily(() => readMemoryOrWarn(values.spool_path, host)),
       host,
       signal: context.stop,
-      print: (line) => host.err(`${toOneLine(line)}\n`),
+      print: (line) => printNotice(line, host),
       formatCommand: (state, path, to) => formatCommandFor({ state, path, to, cluster: loaded.key }, context),
       progress: context.progress,
       unseal,
@@ -73,7 +73,7 @@ export async function withRecovery<Result>(
 async function readMemoryOrWarn(spoolPath: string | undefined, host: Host): Promise<SavedMemories> {
   const warning = 'cannot read the saved state, so a deleted snapshot might go unnoticed: run this as root';
   const directories = await listDaemonDirectories(spoolPath, host);
-  return await readSavedMemories(directories, (path) => host.err(`${path}: ${warning}\n`));
+  return await readSavedMemories(directories, (path) => printNotice(`${path}: ${warning}`, host));
 }
 
 /**
@@ -86,5 +86,5 @@ async function printWarnings(
 ): Promise<void> {
   const keyFiles = new Map(flags.keys?.map((file) => [file, ['unseal keys']]));
   const warnings = [...loaded.warnings, ...(await findWorldReadableSecrets(keyFiles, host.env))];
-  for (const { code, message, fix } of warnings) if (code) host.err(`${message}: ${fix}\n`);
+  for (const { code, message, fix } of warnings) if (code) printNotice(`${message}: ${fix}`, host);
 }

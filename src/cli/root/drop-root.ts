@@ -12,7 +12,6 @@
 
 import { existsSync } from 'node:fs';
 import { type Host, TERMINAL_WIDTH_VARIABLE } from '../../base/host.ts';
-import { toOneLine } from '../../base/text/one-line.ts';
 import { findUserName, type User } from '../../base/users/accounts.ts';
 import { isOwnDescriptor, trustedUsersOf, type UntrustedFile } from '../../base/users/trusted-file.ts';
 import { findUntrustedFile } from '../../configuration/load.ts';
@@ -52,7 +51,7 @@ export async function dropRoot(command: ParsedCommand, host: Host): Promise<numb
   const user = await chooseUser(config, untrusted);
   const { path, reason } = distrust;
   const notice = `running as ${await findUserName(user.uid)}: root does not trust ${path}, because ${reason}`;
-  host.err(`${toOneLine(notice)}\n`);
+  (await import('../render/print.ts')).printNotice(notice, host);
   return await runAsUser(user, config, host, variables);
 }
 

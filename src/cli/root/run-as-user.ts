@@ -5,7 +5,6 @@ import { once } from 'node:events';
 import { isAbsolute, resolve } from 'node:path';
 import type { Host } from '../../base/host.ts';
 import type { Environment } from '../../base/secret.ts';
-import { toOneLine } from '../../base/text/one-line.ts';
 import { findAccount, type User } from '../../base/users/accounts.ts';
 import { startAsUser } from '../../base/users/switch-user.ts';
 import {
@@ -43,7 +42,7 @@ export async function runAsUser(
   for (const { name, fix, isDangerous } of findUnknownVariables(host.env, DRIVERS)) {
     const message = `environment, ${name}: unknown variable: ${fix}`;
     if (isDangerous) throw new SnapshotError('config_invalid', message);
-    host.err(`${toOneLine(message)}\n`);
+    (await import('../render/print.ts')).printNotice(message, host);
   }
   const oldUnitDirectory = await findOldUnitDirectory();
   const env = {

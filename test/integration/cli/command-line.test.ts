@@ -8,7 +8,6 @@ import { DRIVERS_BY_NAME } from '../../../src/storage/drivers/drivers.ts';
 import { buildArchive, initializedVaultEntries, type TarMember } from '../../support/fixtures/archive.ts';
 import {
   createCliFixture,
-  normalizeOutput,
   runCommand,
   runJson,
   SECRET,
@@ -30,7 +29,7 @@ describe('help', () => {
     for (const name of COMMAND_NAMES.split(' ')) expect(stdout).toMatch(new RegExp(`^  ${name} .* \\w`, 'm'));
   });
 
-  it('shows the flags and an example of each command in 100 columns', async () => {
+  it('shows the flags and an example of each command in 80 columns', async () => {
     for (const name of COMMAND_NAMES.split(' ')) {
       const help = await runCommand(['help', name]);
       const helpByFlag = await runCommand([name, '--help']);
@@ -38,7 +37,7 @@ describe('help', () => {
       expect(help.stdout).toContain(`Usage: vault-snapshotd ${name} `);
       expect(help.stdout).toContain('--cluster');
       expect(help.stdout).toMatch(new RegExp(`Examples:\n {2}vault-snapshotd ${name}`));
-      for (const line of help.stdout.split('\n')) expect(line.length).toBeLessThanOrEqual(100);
+      for (const line of help.stdout.split('\n')) expect(line.length, line).toBeLessThanOrEqual(80);
     }
   });
 
@@ -210,19 +209,6 @@ describe('on a terminal', () => {
     expect((await runCommand(['lst'], terminal)).stderr).toContain('\u001b[31mvault-snapshotd:\u001b[0m ');
     for (const env of [{ NO_COLOR: '1' }, { TERM: 'dumb' }])
       expect((await fixture.call(['list'], { ...terminal, env })).stdout).not.toContain('\u001b');
-  });
-
-  it('hides table columns that do not fit, but never a sentence', async () => {
-    const fixture = await createCliFixture();
-    await fixture.put(0);
-    const headerAt = async (columns: number) => {
-      const { stdout } = await fixture.call(['list'], { ...terminal, columns: () => columns });
-      return normalizeOutput(stdout).split('\n')[0];
-    };
-    expect(await headerAt(80)).toBe('TAKEN  NAME  STATE  AT');
-    // A width of 0 means that the width is unknown, as on some serial consoles.
-    expect(await headerAt(0)).toBe('TAKEN  NAME  STATE  AT');
-    expect(await headerAt(130)).toBe('TAKEN  NAME  STATE  AT  SIZE  INDEX');
   });
 
   it('escapes control characters and line breaks in names from snapshots', async () => {

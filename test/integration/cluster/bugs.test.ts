@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest';
 import { toDestinationNote } from '../../../src/base/note.ts';
-import { renderResult } from '../../../src/cli/result.ts';
+import { printResult } from '../../../src/cli/render/print.ts';
 import { forEachDestination, type Job } from '../../../src/cluster/jobs/job.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
@@ -52,7 +52,7 @@ it('logs a bug in a listing once, and prints it with its stack trace', async () 
   const failure = destinations[0]?.failure ?? expect.fail();
   expect(fixture.log.of('job_failed')).toMatchObject([{ fields: { destination: 'aws', stack: STACK } }]);
   const result = { rows: [], problems: [toDestinationNote('aws', failure)] };
-  expect(renderResult(result, new FakeHost({}), fixture.clock.now())).toMatch(
-    /\(internal\)\n +at .*faultyFunction/,
-  );
+  const host = new FakeHost({});
+  printResult(result, false, host);
+  expect(host.stdout).toMatch(/\(internal\)\n +at .*faultyFunction/);
 });

@@ -110,7 +110,7 @@ export class ProgramHost {
 
   /** Starts the built program in a real terminal. */
   runInTerminal(...args: readonly string[]): Terminal {
-    return new Terminal([PROGRAM, ...args, '--config', this.config], this.#processEnv());
+    return new Terminal([PROGRAM, ...args, '--config', this.config], this.#processEnv(), 80);
   }
 
   /** Runs `--once`, which includes retention, and returns the name of the new snapshot. */

@@ -16,11 +16,11 @@ export class Terminal {
   #searchOffset = 0;
   #hasEnded = false;
 
-  constructor(command: readonly string[], env: Readonly<Record<string, string>>) {
+  constructor(command: readonly string[], env: Readonly<Record<string, string>>, columns = 100) {
     const line = command.map((word) => `'${word.replaceAll("'", "'\\''")}'`).join(' ');
     const [program, args] = dyingWithParent('/usr/bin/script', [
       '-qefc',
-      `stty cols 100 rows 40; exec ${line}`,
+      `stty cols ${columns} rows 40; exec ${line}`,
       '/dev/null',
     ]);
     this.#child = spawn(program, [...args], {
@@ -39,9 +39,17 @@ export class Terminal {
     });
   }
 
-  /** The output without control characters. */
+  /** The lines as the program has printed them, without control characters. */
+  get lines(): readonly string[] {
+    return stripVTControlCharacters(this.raw).split('\r\n');
+  }
+
+  /**
+   * The output without control characters. An indented line is joined to the line before it, so that a test finds
+   * a sentence wherever it has wrapped.
+   */
   get screen(): string {
-    return stripVTControlCharacters(this.raw).replaceAll('\r\n', '\n');
+    return this.lines.join('\n').replaceAll(/\n {2,}/g, ' ');
   }
 
   type(text: string): void {

@@ -1,0 +1,122 @@
+// `render/` prints everything that a command says to a person: results, errors, notices and questions. In a
+// terminal, the text fits the width. In a pipe, nothing is wrapped. stdout and stderr each count by themselves.
+//
+// - `print.ts`, this file, has the functions that commands call.
+// - `wrap.ts` wraps text and finds the commands in it, `table.ts` lays out rows, and `format-cell.ts` formats
+//   their values.
+//
+// The packages that measure text load Unicode tables. So code that the daemon loads imports this folder lazily.
+
+import { type Host, isJournal } from '../../base/host.ts';
+import type { Note } from '../../base/note.ts';
+import { toOneLine, toPrintableJson } from '../../base/text/one-line.ts';
+import { ERROR_CODES, type SnapshotError } from '../../errors.ts';
+import { exitCodeOf, type Result } from '../result.ts';
+import { describeAge, formatCell } from './format-cell.ts';
+import { renderRows } from './table.ts';
+import { UNLIMITED_WIDTH, wrapText } from './wrap.ts';
+
+/** How text is shown on stdout or on stderr. */
+interface Screen {
+  readonly width: number;
+  readonly paint: Paint;
+}
+
+/** Prints the result of a command to stdout. */
+export function printResult({ otherProblems = [], ...result }: Result, isJson: boolean, host: Host): void {
+  if (isJson) {
+    const problems = [...result.problems, ...otherProblems];
+    host.out(`${toPrintableJson(JSON.stringify({ ...result, problems, exit_code: exitCodeOf(result) }))}\n`);
+    return;
+  }
+  // Without its code, a problem is printed as a note, so that nobody thinks that the command has failed.
+  const problems = [...result.problems, ...otherProblems.map(({ code: _, ...note }) => note)];
+  host.out(renderResult({ ...result, problems }, screenOf(host, host.isStdoutTerminal), host.clock.now()));
+}
+
+/** Prints what a command is about to do to stderr, before it asks for a confirmation. */
+export function printPlan(plan: Result, host: Host): void {
+  host.err(renderResult(plan, screenOf(host, host.isStderrTerminal), host.clock.now()));
+}
+
+/** Prints an error that ended a command before it had a result. */
+export function printError({ message, advice, code, trace = [] }: SnapshotError, host: Host): void {
+  const { width, paint } = screenOf(host, host.isStderrTerminal);
+  const lines: string[] = [];
+  for (const line of message.split('\n'))
+    lines.push(...wrapText('', `${paint('red', 'vault-snapshotd:')} ${toOneLine(line)} (${code})`, width));
+  for (const frame of trace) lines.push(`    ${toOneLine(frame)}`);
+  if (isHelpful(advice)) lines.push(...wrapText('fix: ', toOneLine(advice), width));
+  // The systemd journal reads the prefix <3> as the priority "error".
+  const priority = isJournal(host) ? '<3>' : '';
+  for (const line of lines) host.err(`${priority}${line}\n`);
+}
+
+/** Prints a progress note or a warning to stderr. If it wraps, its lines are aligned after `label`. */
+export function printNotice(text: string, host: Host, label = ''): void {
+  const { width } = screenOf(host, host.isStderrTerminal);
+  host.err(`${wrapText(label, toOneLine(text), width).join('\n')}\n`);
+}
+
+/** Prints a question to stderr, and leaves the cursor after it. A line break before it is kept. */
+export function printQuestion(question: string, host: Host): void {
+  const { width } = screenOf(host, host.isStderrTerminal);
+  // The last column is for the space before the answer.
+  const lines = question.split('\n').flatMap((line) => wrapText('', line.trimEnd(), width - 1));
+  host.err(`${lines.join('\n')} `);
+}
+
+function screenOf(host: Host, isTerminal: boolean): Screen {
+  return { width: isTerminal ? host.columns() : UNLIMITED_WIDTH, paint: createPainter(host.env, isTerminal) };
+}
+
+function renderResult({ summary = [], rows, problems }: Result, screen: Screen, now: Date): string {
+  const { width, paint } = screen;
+  const sections = [
+    summary.flatMap((line) => renderSummaryLine(toOneLine(line), width)),
+    renderRows(rows, width, now, (header) => paint('bold', header)),
+    problems.flatMap((note) => renderNote(note, screen, now)),
+  ];
+  const texts = sections.filter((lines) => lines.length > 0).map((lines) => lines.join('\n'));
+  return `${texts.join('\n\n') || 'nothing to do'}\n`;
+}
+
+/** The lines of a numbered step are aligned after its number. */
+function renderSummaryLine(line: string, width: number): readonly string[] {
+  const [number = ''] = /^\d+\. /.exec(line) ?? [];
+  return wrapText(number, line.slice(number.length), width);
+}
+
+function renderNote(note: Note, { width, paint }: Screen, now: Date): readonly string[] {
+  const { code, cluster, destination, subject, message, since, fix, stack = [] } = note;
+  const sentence = toOneLine(
+    [cluster, destination, subject, message].filter((part) => part !== undefined).join(': '),
+  );
+  const label = code ? paint('red', 'FAIL') : paint('yellow', 'note');
+  const lines = [...wrapText(`${label}  `, code ? `${sentence} (${code})` : sentence, width)];
+  for (const frame of stack) lines.push(`        ${toOneLine(frame)}`);
+  if (since !== undefined) {
+    const age = describeAge('since', now.getTime() - Date.parse(since));
+    lines.push(`      since: ${formatCell('since', since, now)} (${age})`);
+  }
+  if (isHelpful(fix)) lines.push(...wrapText('      fix: ', toOneLine(fix), width));
+  return lines;
+}
+
+/**
+ * Whether the advice is worth printing. The default advice for a usage error is left out, because the message
+ * of such an error already says what to do.
+ */
+function isHelpful(advice: string): boolean {
+  return advice !== ERROR_CODES.usage.advice;
+}
+
+const COLORS = { bold: 1, red: 31, yellow: 33 } as const;
+
+type Paint = (color: keyof typeof COLORS, text: string) => string;
+
+/** Returns a function that colors text, or leaves it plain if the output should have no colors. */
+function createPainter(env: Host['env'], isTerminal: boolean): Paint {
+  const isPlain = !isTerminal || Boolean(env.NO_COLOR) || env.TERM === 'dumb';
+  return (color, text) => (isPlain ? text : `\u001b[${COLORS[color]}m${text}\u001b[0m`);
+}

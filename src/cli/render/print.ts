@@ -72,10 +72,12 @@ function screenOf(host: Host, isTerminal: boolean): Screen {
 
 function renderResult({ summary = [], rows, problems }: Result, screen: Screen, now: Date): string {
   const { width, paint } = screen;
+  const notes = problems.map((note) => renderNote(note, screen, now));
   const sections = [
     summary.flatMap((line) => renderSummaryLine(toOneLine(line), width)),
     renderRows(rows, width, now, (header) => paint('bold', header)),
-    problems.flatMap((note) => renderNote(note, screen, now)),
+    // Wrapped notes are paragraphs, which need an empty line between them.
+    ...(width === UNLIMITED_WIDTH ? [notes.flat()] : notes),
   ];
   const texts = sections.filter((lines) => lines.length > 0).map((lines) => lines.join('\n'));
   return `${texts.join('\n\n') || 'nothing to do'}\n`;

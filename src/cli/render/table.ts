@@ -9,6 +9,7 @@
 //      2026-12-22 18:27Z  raft_snapshot-1797964039635417281.snap  72.7 kB
 //        kept until: 2027-03-22 18:27Z
 //      2026-12-22 17:27Z  raft_snapshot-1797960439635417281.snap  71.9 kB
+//
 //      STATE in all rows: verified
 //
 // 4. The columns that do not fit move to a second line of each row.
@@ -120,7 +121,9 @@ function renderTable(
     lines.push(...wrapText(start, cell, width).map((line) => line.trimEnd()));
     lines.push(...renderExceptions(moved, index, width));
   }
-  for (const column of moved.filter(({ usual }) => usual !== EMPTY_CELL)) {
+  const shared = moved.filter(({ usual }) => usual !== EMPTY_CELL);
+  if (shared.length > 0) lines.push('');
+  for (const column of shared) {
     const rows = countExceptions(column) === 0 ? 'in all rows' : 'unless noted';
     lines.push(...wrapText(`${paintHeader(column.label.toUpperCase())} ${rows}: `, column.usual, width));
   }

@@ -14,6 +14,7 @@ import wrapAnsi from 'wrap-ansi';
 export const UNLIMITED_WIDTH = Number.POSITIVE_INFINITY;
 
 const INDENT = '  ';
+const NO_BREAK_SPACE = '\u00a0';
 
 /** Programs whose name never begins an ordinary sentence, unlike `vault` in "vault is sealed". */
 const UNAMBIGUOUS_PROGRAMS = 'vault-snapshotd(?! is | on |:)|sudo|sh -c|chmod|chown|chgrp|ln|for file in';
@@ -41,7 +42,7 @@ export function wrapText(label: string, text: string, width: number): readonly s
   const addWords = (words: string) => {
     if (words.trim() === '') return;
     const fitsFirstLine = lines.length === 0 && stringWidth(`${label}${words}`) <= width;
-    const wrapped = fitsFirstLine ? words : wrapAnsi(words, Math.max(1, width - indent.length));
+    const wrapped = fitsFirstLine ? words : wrapWords(words, width - indent.length);
     for (const line of wrapped.trim().split('\n')) {
       const isFirst = lines.length === 0;
       if (isFirst && (label === '' || stringWidth(`${label}${line}`) <= width)) lines.push(`${label}${line}`);
@@ -63,6 +64,12 @@ export function wrapText(label: string, text: string, width: number): readonly s
   }
   addWords(text.slice(position));
   return lines.length > 0 ? lines : [label.trimEnd()];
+}
+
+/** Keeps a date and its time on the same line, by joining them with a no-break space while it wraps. */
+function wrapWords(words: string, width: number): string {
+  const joined = words.replaceAll(/(?<=\d{4}-\d\d-\d\d) (?=\d\d:)/g, NO_BREAK_SPACE);
+  return wrapAnsi(joined, Math.max(1, width)).replaceAll(NO_BREAK_SPACE, ' ');
 }
 
 /** Like `padEnd`, but counts the columns on the screen. A Japanese character takes two, for example. */

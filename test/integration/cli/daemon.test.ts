@@ -105,7 +105,7 @@ it('takes snapshots at startup, on SIGUSR1 and on request, and reports its statu
   const status = await fixture.call(['status']);
   expect(status.code).toBe(0);
   expect(normalizeOutput(status.stdout, fixture)).toMatch(
-    /^vault-cluster-1: all good: latest snapshot .* old, 2 destinations up to date\nvault-0: leader: .* \(checked \d+s ago\)\n\nDESTINATION .*\na {2}good {2}TIME .*\nb {2}good {2}TIME .*\n$/,
+    /^vault-cluster-1: all good: latest snapshot .* old, 2 destinations up to date\nvault-0: leader: .* \(checked \d+s ago\)\n\nDESTINATION .*\na {2}good {2}\d+s ago {2}in .*\nb {2}good {2}\d+s ago {2}in .*\n$/,
   );
 
   // A missing snapshot is a problem until an operator accepts it.

@@ -465,7 +465,7 @@ it('watch --once works without Vault and ignores the state of earlier runs', asy
   const { code, stdout, stderr } = await fixture.call(['watch', '--once']);
   expect(code).toBe(4);
   expect(normalizeOutput(stdout, fixture)).toMatch(
-    /^DESTINATION .*\nlocal {2}failing {2}TIME .*\n\nFAIL {2}local: no new snapshot since TIME \(stale\)\n/,
+    /^DESTINATION .*\nlocal {2}failing {2}\d+[mh] ago {2}due now .*\n\nFAIL {2}local: no new snapshot since TIME \(stale\)\n/,
   );
   // The command prints problems only as part of its result, and does not also log them.
   expect(stderr).toBe('');

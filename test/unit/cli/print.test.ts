@@ -1,0 +1,188 @@
+import { describe, expect, it } from 'vitest';
+import { printError, printNotice, printQuestion, printResult } from '../../../src/cli/render/print.ts';
+import type { Result, Row } from '../../../src/cli/result.ts';
+import { ERROR_CODES, formatAdvice, SnapshotError } from '../../../src/errors.ts';
+import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { FakeHost } from '../../support/fakes/fake-host.ts';
+import { readSources, withoutComments } from '../../support/repository/source-tree.ts';
+
+const PIPE = 0;
+
+function createHost(columns: number): FakeHost {
+  return new FakeHost({
+    env: { NO_COLOR: '1' },
+    clock: new FakeClock('2026-12-23T20:30:14.000Z'),
+    isStdoutTerminal: columns !== PIPE,
+    isStderrTerminal: columns !== PIPE,
+    columns: () => columns,
+  });
+}
+
+function print(result: Partial<Result>, columns: number): readonly string[] {
+  const host = createHost(columns);
+  printResult({ rows: [], problems: [], ...result }, false, host);
+  return host.stdout.trimEnd().split('\n');
+}
+
+function printFix(fix: string, columns = 40): readonly string[] {
+  return print({ problems: [{ message: 'broken', fix }] }, columns).slice(1);
+}
+
+describe('text', () => {
+  it('wraps at words with a hanging indent, and never inside a word', () => {
+    const message = 'cannot reach https://vault.internal.example.com:8200/v1/sys/health in time, so it has failed';
+    expect(print({ problems: [{ code: 'failed', message, fix: 'wait' }] }, 40)).toEqual([
+      'FAIL  cannot reach',
+      '  https://vault.internal.example.com:8200/v1/sys/health',
+      '      in time, so it has failed (failed)',
+      '      fix: wait',
+    ]);
+  });
+
+  it('keeps a date and its time together', () => {
+    expect(print({ summary: ['no snapshot since 2026-12-23 20:30:00Z'] }, 32)).toEqual([
+      'no snapshot since',
+      '  2026-12-23 20:30:00Z',
+    ]);
+  });
+
+  it('stays on one line in a pipe, with its quotes', () => {
+    const fix = `${'wait, '.repeat(30)}then run "vault-snapshotd list".`;
+    expect(printFix(fix, PIPE)).toEqual([`      fix: ${fix}`]);
+  });
+
+  it('wraps on stderr if only stderr is a terminal', () => {
+    const host = new FakeHost({ env: { NO_COLOR: '1' }, isStderrTerminal: true, columns: () => 30 });
+    const text = 'the server has not responded within a minute';
+    printResult({ summary: [text], rows: [], problems: [] }, false, host);
+    printNotice(text, host);
+    printError(new SnapshotError('failed', text, { advice: 'run "vault status"' }), host);
+    printQuestion('\nAll data will be replaced. Continue? [y/N] ', host);
+    expect(host.stdout).toBe(`${text}\n`);
+    expect(host.stderr.split('\n')).toEqual([
+      'the server has not responded',
+      '  within a minute',
+      'vault-snapshotd: the server',
+      '  has not responded within a',
+      '  minute (failed)',
+      'fix: run',
+      '       vault status',
+      '',
+      'All data will be replaced.',
+      '  Continue? [y/N] ',
+    ]);
+  });
+});
+
+describe('a command in a fix', () => {
+  const RECOVER = String.raw`vault-snapshotd recover 'a "b". C, then  it'\''s' --before 2026-12-23T20:30:00.000Z`;
+
+  it.each([
+    ['run "vault-snapshotd list". Then wait', ['fix: run', 'vault-snapshotd list', 'Then wait']],
+    [`run "${RECOVER}", then wait`, ['fix: run', RECOVER, 'then wait']],
+    [`to go back, run: ${RECOVER}`, ['fix: to go back, run:', RECOVER]],
+    ['run chmod o-rwx /etc/a.env. Then wait', ['fix: run', 'chmod o-rwx /etc/a.env', 'Then wait']],
+    ['"bao auth list" shows them', ['fix:', 'bao auth list', 'shows them']],
+    [
+      'add: path "sys/mounts" { capabilities = ["read"] }. Then wait',
+      ['fix: add:', 'path "sys/mounts" { capabilities = ["read"] }', 'Then wait'],
+    ],
+    ['set "vault_auth_path"', ['fix: set "vault_auth_path"']],
+    ['unseal: vault is sealed', ['fix: unseal: vault is sealed']],
+  ])('is laid out in %s', (fix, expected) => {
+    expect(printFix(fix).map((line) => line.trim())).toEqual(expected);
+  });
+
+  it('has its own line in the default advice of every error', () => {
+    for (const { advice } of Object.values(ERROR_CODES)) {
+      const fix = formatAdvice(advice, 'bank');
+      const lines = printFix(`first, ${fix}`).map((line) => line.trim());
+      for (const [, command] of fix.matchAll(/"(vault-snapshotd [^"]+)"/g)) expect(lines).toContain(command);
+    }
+  });
+
+  it('is recognized for every program that the source code says to run', () => {
+    const commands = [...readSources('src').values()]
+      .flatMap((text) => [...withoutComments(text).matchAll(/\b[Rr]un "([a-z][\w-]* [^"'`\n]+)"/g)])
+      .map(([, command = '']) => command);
+    expect(commands.length).toBeGreaterThan(20);
+    for (const command of commands) expect(printFix(`run "${command}".`)[1]?.trim()).toBe(command);
+  });
+});
+
+describe('a table', () => {
+  it.each([
+    ['taken', '2026-12-23T20:30:00.000Z', '2026-12-23 20:30Z'],
+    ['kept_until', '2027-03-23T20:20:00.000Z', '2027-03-23 20:20Z'],
+    ['latest', '2026-12-23T20:30:00.000Z', '14s ago'],
+    ['latest', '2026-12-23T19:15:00.000Z', '75m ago'],
+    ['latest', '2026-12-19T08:00:00.000Z', '4d ago'],
+    ['next', '2026-12-23T20:30:00.000Z', 'due now'],
+    ['next', '2026-12-23T20:30:14.200Z', 'in 1s'],
+    ['next', '2026-12-23T20:30:25.000Z', 'in 11s'],
+    ['next', '2026-12-23T20:31:20.000Z', 'in 1m'],
+    ['next', '2026-12-23T23:29:00.000Z', 'in 3h'],
+    ['next', '2027-03-23T20:20:00.000Z', 'in 90d'],
+  ])('shows %s %s as "%s"', (field, time, expected) => {
+    expect(print({ rows: [{ [field]: time }] }, PIPE)[1]).toBe(expected);
+  });
+
+  const snapshots: readonly Row[] = [4, 3, 2, 1].map((hour) => ({
+    taken: `2026-12-23T0${hour}:00:00.000Z`,
+    name: `raft_snapshot-179796403963541728${hour}.snap`,
+    state: hour === 2 ? ['verified at local', 'damaged at aws'] : 'verified',
+    at: ['local', 'aws'],
+    size: 72_000 + hour * 100,
+    index: 1_000_000 + hour,
+    kept_until: hour === 3 ? '2027-03-23T03:00:00.000Z' : undefined,
+  }));
+
+  it('states once what most rows share, and shows the exceptions below their rows', () => {
+    expect(print({ rows: snapshots }, 80)).toEqual([
+      'TAKEN              NAME                                    SIZE     INDEX',
+      '2026-12-23 04:00Z  raft_snapshot-1797964039635417284.snap  72.4 kB  1000004',
+      '2026-12-23 03:00Z  raft_snapshot-1797964039635417283.snap  72.3 kB  1000003',
+      '  kept until: 2027-03-23 03:00Z',
+      '2026-12-23 02:00Z  raft_snapshot-1797964039635417282.snap  72.2 kB  1000002',
+      '  state: verified at local, damaged at aws',
+      '2026-12-23 01:00Z  raft_snapshot-1797964039635417281.snap  72.1 kB  1000001',
+      '',
+      'STATE unless noted: verified',
+      'AT in all rows: local, aws',
+    ]);
+  });
+
+  it('fits every width, and loses no value', () => {
+    const wordsOf = (lines: readonly string[]) => new Set(lines.join(' ').match(/[^\s:,]{2,}/g));
+    const values = wordsOf(print({ rows: snapshots }, PIPE).slice(1));
+    for (let columns = 40; columns <= 160; columns++) {
+      const lines = print({ rows: snapshots }, columns);
+      expect(lines.filter(({ length }) => length > columns)).toEqual([]);
+      expect([...wordsOf(lines)]).toEqual(expect.arrayContaining([...values]));
+    }
+  });
+
+  it('becomes a list if its only row is too wide', () => {
+    expect(print({ rows: [{ name: 'a'.repeat(30), at: 'local', size: 7 }] }, 40)).toEqual([
+      `name  ${'a'.repeat(30)}`,
+      'at    local',
+      'size  7 B',
+    ]);
+  });
+
+  it('wraps sentences inside the last column', () => {
+    const steps = ['let services log in again, because their tokens are gone', 'to undo: vault-snapshotd restore'];
+    expect(print({ rows: steps.map((to_do, index) => ({ step: index + 1, to_do })) }, 40)).toEqual([
+      'STEP  TO DO',
+      '1     let services log in again, because',
+      '      their tokens are gone',
+      '2     to undo:',
+      '        vault-snapshotd restore',
+    ]);
+  });
+
+  it('aligns characters that take two columns', () => {
+    const rows = ['秘密/db', 'team/db'].map((path) => ({ path, change: 'added' }));
+    expect(print({ rows }, 80)).toEqual(['PATH     CHANGE', '秘密/db  added', 'team/db  added']);
+  });
+});

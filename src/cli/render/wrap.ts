@@ -16,8 +16,9 @@ export const UNLIMITED_WIDTH = Number.POSITIVE_INFINITY;
 const INDENT = '  ';
 const NO_BREAK_SPACE = '\u00a0';
 
-/** Programs whose name never begins an ordinary sentence, unlike `vault` in "vault is sealed". */
-const UNAMBIGUOUS_PROGRAMS = 'vault-snapshotd(?! is | on |:)|sudo|sh -c|chmod|chown|chgrp|ln|for file in';
+/** These words never begin an ordinary sentence, unlike `vault` in "vault is sealed". So they need no quotes. */
+const UNAMBIGUOUS_PROGRAMS =
+  'vault-snapshotd|(?:vault|bao) (?:secrets|auth) disable|sudo|sh -c|chmod|chown|chgrp|ln|for file in';
 const OTHER_PROGRAMS =
   'vault|bao|systemctl|journalctl|timedatectl|kubectl|restic|rustic|aws|az|gcloud|openssl|ssh-keygen';
 /** Matches a character of a command, or a whole word that `toShellWord` has quoted. */

@@ -38,7 +38,12 @@ it('prints the command and the policy of a fix on lines of their own', async () 
   await directory.delete(missing!);
   expect(await show('list')).toContainEqual(expect.stringMatching(/^vault-snapshotd accept missing[\w -]*$/));
 
-  const { json } = await vault.request('POST', 'auth/token/create', { policies: ['default'] }, vault.rootToken);
+  const { json } = await vault.request(
+    'POST',
+    'auth/token/create',
+    { policies: ['default'] },
+    vault.rootToken,
+  );
   await host.configure({ token: Object(json.auth).client_token });
   expect(await show('snapshot')).toContain('path "sys/storage/raft/snapshot" { capabilities = ["read"] }');
 });

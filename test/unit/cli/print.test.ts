@@ -30,7 +30,8 @@ function printFix(fix: string, columns = 40): readonly string[] {
 
 describe('text', () => {
   it('wraps at words with a hanging indent, and never inside a word', () => {
-    const message = 'cannot reach https://vault.internal.example.com:8200/v1/sys/health in time, so it has failed';
+    const message =
+      'cannot reach https://vault.internal.example.com:8200/v1/sys/health in time, so it has failed';
     expect(print({ problems: [{ code: 'failed', message, fix: 'wait' }] }, 40)).toEqual([
       'FAIL  cannot reach',
       '  https://vault.internal.example.com:8200/v1/sys/health',
@@ -82,6 +83,7 @@ describe('a command in a fix', () => {
     [`run "${RECOVER}", then wait`, ['fix: run', RECOVER, 'then wait']],
     [`to go back, run: ${RECOVER}`, ['fix: to go back, run:', RECOVER]],
     ['run chmod o-rwx /etc/a.env. Then wait', ['fix: run', 'chmod o-rwx /etc/a.env', 'Then wait']],
+    ['to undo this: bao secrets disable kv/', ['fix: to undo this:', 'bao secrets disable kv/']],
     ['"bao auth list" shows them', ['fix:', 'bao auth list', 'shows them']],
     [
       'add: path "sys/mounts" { capabilities = ["read"] }. Then wait',
@@ -171,7 +173,10 @@ describe('a table', () => {
   });
 
   it('wraps sentences inside the last column', () => {
-    const steps = ['let services log in again, because their tokens are gone', 'to undo: vault-snapshotd restore'];
+    const steps = [
+      'let services log in again, because their tokens are gone',
+      'to undo: vault-snapshotd restore',
+    ];
     expect(print({ rows: steps.map((to_do, index) => ({ step: index + 1, to_do })) }, 40)).toEqual([
       'STEP  TO DO',
       '1     let services log in again, because',

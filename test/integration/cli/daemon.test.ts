@@ -98,7 +98,7 @@ it('takes snapshots at startup, on SIGUSR1 and on request, and reports its statu
     90 * 24 * 3_600_000,
   );
   expect(normalizeOutput(snapshotResult.stdout, fixture)).toMatch(
-    /^NAME {2}AT {2}SIZE {2}LOCATION\nSNAPSHOT.* {2}a {2}.*\nSNAPSHOT.* {2}b {2}.*\n$/,
+    /^NAME {2}AT {2}SIZE {2}LOCATION {2}KEPT UNTIL\nSNAPSHOT.* {2}a {2}.*TIME\nSNAPSHOT.* {2}b {2}.*TIME\n$/,
   );
   expect(await fixture.stored('a')).toHaveLength(3);
 

@@ -53,7 +53,7 @@ export function findFolderViolations(tree: SourceTree): string[] {
 /** All tests can import these modules from `src/`, and any type. See test/README.md. */
 const INTERFACES = [
   // A command and its output.
-  'cli/(run|result)',
+  'cli/(run|result|render/print)',
   'monitoring/http/control-client',
   // The daemon, and the loop of a cluster with its jobs.
   'daemon/(daemon|cluster-runner)',

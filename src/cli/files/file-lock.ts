@@ -53,7 +53,7 @@ async function waitForLock(path: string, log: Log, context: CommandContext): Pro
       if (attempt === 1) {
         const message = `waiting for another command: ${error.message}`;
         if (writesLog(context)) log.info({ event: 'run_waiting' }, message);
-        else host.err(`${message}\n`);
+        else (await import('../render/print.ts')).printNotice(message, host);
       }
     }
     // If two processes try to take the lock at the same moment, both fail. So wait for a random time, which

@@ -107,14 +107,14 @@ it('takes snapshots at startup, on SIGUSR1 and on request, and reports its statu
     90 * 24 * 3_600_000,
   );
   expect(normalizeOutput(snapshotResult.stdout, fixture)).toMatch(
-    /^NAME {2}AT {2}SIZE {2}LOCATION\nSNAPSHOT.* {2}a {2}.*\nSNAPSHOT.* {2}b {2}.*\n$/,
+    /^NAME {2}AT {2}SIZE {2}LOCATION {2}KEPT UNTIL\nSNAPSHOT.* {2}a {2}.*TIME\nSNAPSHOT.* {2}b {2}.*TIME\n$/,
   );
   expect(await fixture.stored('a')).toHaveLength(3);
 
   const status = await fixture.call(['status']);
   expect(status.code).toBe(0);
   expect(normalizeOutput(status.stdout, fixture)).toMatch(
-    /^vault-cluster-1: all good: latest snapshot .* old, 2 destinations up to date\nvault-0: leader: .* \(checked \d+s ago\)\nalerts only reach the log(.+\n)*.+\n\nDESTINATION .*\na {2}good {2}TIME .*\nb {2}good {2}TIME .*\n$/,
+    /^vault-cluster-1: all good: latest snapshot .* old, 2 destinations up to date\nvault-0: leader: .* \(checked \d+s ago\)\nalerts only reach the log(.+\n)*.+\n\nDESTINATION .*\na {2}good {2}\d+s ago {2}in .*\nb {2}good {2}\d+s ago {2}in .*\n$/,
   );
 
   // A missing snapshot is a problem until an operator accepts it.

@@ -102,7 +102,7 @@ accessor=$([ -z "$old_id" ] || printf %s "$old_id" |
 # Working credentials are only replaced once Vault has returned both new ones.
 role_id=$("$cli" read -field=role_id $role/role-id)
 secret_id=$("$cli" write -force -field=secret_id $role/secret-id)
-[ -n "$role_id" ] && [ -n "$secret_id" ] || { echo 'Vault has returned an empty ID' >&2; exit 1; }
+[ -n "$role_id" ] && [ -n "$secret_id" ] || { echo 'Vault returned an empty ID' >&2; exit 1; }
 save snapshot-role-id "$role_id"
 save snapshot-secret-id "$secret_id"
 echo "Saved the role ID and a new secret ID in $directory"`;
@@ -117,10 +117,13 @@ else
   echo '# Copy them to every node, for example by running your Ansible playbook.'
 fi
 echo
+echo "# On every node, this checksum must begin with $(sha256sum <"$directory/snapshot-secret-id" | cut -c1-8):"
+echo "sudo sha256sum ${PRIVATE_DIRECTORY}/snapshot-secret-id"
+echo
 echo '# An old secret ID keeps working until it expires or you destroy it.'
 case $accessor in
   *-*-*-*-*)
-    echo '# Once "vault-snapshotd check" passes on every node with the new one, run:'
+    echo '# Once every node has the new one, run:'
     echo "$(basename "$cli") write $role/secret-id-accessor/destroy secret_id_accessor=$accessor" ;;
   *) echo '# Vault did not find yours, or your token cannot look it up.' ;;
 esac`;

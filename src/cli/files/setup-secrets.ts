@@ -37,7 +37,8 @@ export const EMPTY_ENV_FILE = '# Secrets and other variables for vault-snapshotd
 export function refuseSecretArguments(settings: Readonly<Record<string, string>>): void {
   for (const [name, questions] of QUESTIONS) {
     for (const { key } of questions) {
-      if (!settings[key] || /^[{[]/.test(settings[key])) continue;
+      const value = settings[key];
+      if (!value || (/^[[\s]*\{/.test(value) && !value.includes('://'))) continue;
       const message = `${key}: do not pass a secret as an argument, because other users can see it`;
       throw new SnapshotError('usage', message, { advice: `use --ask ${name}` });
     }

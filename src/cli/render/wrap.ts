@@ -18,7 +18,7 @@ const NO_BREAK_SPACE = '\u00a0';
 
 /** These words never begin an ordinary sentence, unlike `vault` in "vault is sealed". So they need no quotes. */
 const UNAMBIGUOUS_PROGRAMS =
-  'vault-snapshotd|(?:vault|bao) (?:secrets|auth) disable|sudo|sh -c|chmod|chown|chgrp|ln|for file in';
+  'vault-snapshotd|(?:vault|bao) (?:(?:secrets|auth) disable|kv undelete|namespace create)|sudo|sh -c|chmod|chown|chgrp|ln|for file in';
 const OTHER_PROGRAMS =
   'vault|bao|systemctl|journalctl|timedatectl|kubectl|restic|rustic|aws|az|gcloud|openssl|ssh-keygen';
 /** Matches a character of a command, or a whole word that `toShellWord` has quoted. */

@@ -126,7 +126,7 @@ function checkHealth({ nodeIds, unhealthyNodes }: RestoreTarget): Guard {
     return refuse('health', `unknown for ${nodeCount}`, `your token needs: ${rule}`, 'vault_denied');
   }
   if (unhealthyNodes.length === 0) return { name: 'health', finding: nodeCount };
-  const advice = 'repair it, or remove it from the cluster with "operator raft remove-peer"';
+  const advice = 'repair it, or remove it from the cluster with "vault operator raft remove-peer NODE_ID"';
   const question =
     'If another node fails during the restore, the cluster might lose its quorum. Restore anyway?';
   return { name: 'health', finding: `not healthy: ${unhealthyNodes.join(', ')}`, risk: { question, advice } };

@@ -63,13 +63,13 @@ function splitEntries(log: string): readonly Entry[] {
 /** The log writes an error as `error="…"` with escapes, or if it has several lines, behind vertical bars. */
 function unquoteErrorField(text: string): string {
   return text
-    .replace(/:?\s+err(?:or)?=(?:"((?:[^"\\]|\\.)*)")?/, ': $1')
+    .replace(/:?(?<!\s)\s+err(?:or)?=(?:"((?:[^"\\]|\\.)*)")?/, ': $1')
     .replace(/^ +\|/gm, '')
     .replace(/\\([nt"\\])/g, (_, character: string) => ('nt'.includes(character) ? ' ' : character));
 }
 
 /** Matches the names of the settings and variables of a seal that are secret. */
-const SECRET_NAME = /(?:token|secret|password|pin|(?:access|current|previous)_key)$/i;
+const SECRET_NAME = /(?:token|secret|password|pin|(?:access|secret|current|previous)_key)$/i;
 
 function listSecrets(stanzas: string, variables: Readonly<Record<string, string>>): readonly string[] {
   const settings = [...stanzas.matchAll(/(\w+)"?\s*=\s*"([^"\n]*)"/g)].map((match) => match.slice(1));

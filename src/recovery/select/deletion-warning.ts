@@ -2,9 +2,9 @@
 // `bootstrap` use by default, can lack the very secrets that the operator wants back.
 
 import type { Note } from '../../base/note.ts';
-import { readCatalog } from '../../catalog/read/read-catalog.ts';
-import { listSnapshots } from '../../catalog/read/listing.ts';
 import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
+import { listSnapshots } from '../../catalog/read/listing.ts';
+import { readCatalog } from '../../catalog/read/read-catalog.ts';
 import { ignoreFailure } from '../../errors.ts';
 import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import type { SnapshotSelector } from './candidates.ts';

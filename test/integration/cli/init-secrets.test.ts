@@ -80,6 +80,7 @@ it.each([
   [['--ask', WEBHOOK], [], '--ask: must be'],
   [['--ask', 'webhook', WEBHOOK], [], 'use KEY=VALUE'],
   [[`notify.webhook=${WEBHOOK}`], [], 'use --ask webhook'],
+  [[`notify.webhook=["${WEBHOOK}"]`], [], 'use --ask webhook'],
   [[`secret_access_key=${SECRET}`], [], 'use --ask s3-keys'],
 ])('writes nothing and shows no secret for %j with the input %j', async (args, lines, message) => {
   const { out, init } = await createSetup();

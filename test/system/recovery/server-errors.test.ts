@@ -67,9 +67,11 @@ it.each([
     output: `Error: "open-sesame" and hvs.${'a'.repeat(24)} are invalid for key unseal\n`,
     error: 'Error: "[secret]" and [secret] are invalid for key unseal',
   },
+  { what: 'no secret key', output: 'Error: bad key abracadabra\n', error: 'Error: bad key [secret]' },
 ])('quotes $what', async ({ output, error }) => {
   const binary = await createFailingServer(output);
-  const stanzas = 'seal "transit" {\n  token = "open-sesame"\n  key_name = "unseal"\n}';
+  const stanzas =
+    'seal "transit" {\n  token = "open-sesame"\n  secret_key = "abracadabra"\n  key_name = "unseal"\n}';
   expect((await waitForFailure(binary, stanzas)).message).toBe(`isolated server: ${error}`);
 });
 

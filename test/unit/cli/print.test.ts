@@ -84,6 +84,14 @@ describe('a command in a fix', () => {
     [`to go back, run: ${RECOVER}`, ['fix: to go back, run:', RECOVER]],
     ['run chmod o-rwx /etc/a.env. Then wait', ['fix: run', 'chmod o-rwx /etc/a.env', 'Then wait']],
     ['to undo this: bao secrets disable kv/', ['fix: to undo this:', 'bao secrets disable kv/']],
+    [
+      'run: vault kv undelete -mount=secret -versions=12 team/db',
+      ['fix: run:', 'vault kv undelete -mount=secret -versions=12 team/db'],
+    ],
+    [
+      'create it: bao namespace create team; bao namespace create -namespace=team eu. Then wait',
+      ['fix: create it:', 'bao namespace create team; bao namespace create -namespace=team eu', 'Then wait'],
+    ],
     ['"bao auth list" shows them', ['fix:', 'bao auth list', 'shows them']],
     [
       'add: path "sys/mounts" { capabilities = ["read"] }. Then wait',

@@ -28,7 +28,7 @@ export async function planUndelete(
   const obstacle = await findObstacle(live, store, path, current);
   if (obstacle) {
     const fact = `version ${version.number} is deleted, and Vault can undelete it, but ${obstacle}`;
-    const advice = formatUndeleteCommand(live, store, path, version.number);
+    const advice = `run: ${formatUndeleteCommand(live, store, path, version.number)}`;
     return { ...item, state, refusal: new SnapshotError('refused', fact, { advice }) };
   }
 

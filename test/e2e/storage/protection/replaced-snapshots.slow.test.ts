@@ -139,6 +139,7 @@ it('passes a drill of the original version, and says that the current one is dam
   const { code, rows, problems } = await drillHost.run('drill', '--snapshot', name);
 
   expect(problems).toEqual([
+    expect.objectContaining({ message: expect.stringContaining('not opened: needs 1 of 1 unseal keys') }),
     {
       destination: 'aws',
       message: `${name}: the current version is damaged, so the drill has used the original version`,

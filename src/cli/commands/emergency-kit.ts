@@ -85,7 +85,7 @@ async function confirmKit(
   const clusterName = configuredName || manifest?.cluster_name || manifest?.cluster_id || name;
   const { threshold = 1, shares = 1 } = parseSeal(summary.sealedRecords.get(RECOVERY_CONFIG_KEY)) ?? {};
   const question = `
-This file and ${threshold} of ${shares} recovery keys open every snapshot of "${clusterName}", even later ones,
+This file and ${threshold} of ${shares} recovery keys open every snapshot of "${clusterName}", even later ones, \
 without the KMS and without Vault's audit log. This cannot be revoked.
 Type the name of the cluster to continue: `;
   if ((await askOperator(question, 'run this in a terminal', context)) === clusterName) return;

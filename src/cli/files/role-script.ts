@@ -123,8 +123,10 @@ echo
 echo '# An old secret ID keeps working until it expires or you destroy it.'
 case $accessor in
   *-*-*-*-*)
-    echo '# Once every node has the new one, run:'
-    echo "$(basename "$cli") write $role/secret-id-accessor/destroy secret_id_accessor=$accessor" ;;
+    echo '# Once every node has the new one, log in to Vault, and run:'
+    echo "$(basename "$cli") write -address=$VAULT_ADDR\${VAULT_CACERT:+ -ca-cert=$VAULT_CACERT} \\\\"
+    echo "  $role/secret-id-accessor/destroy \\\\"
+    echo "  secret_id_accessor=$accessor" ;;
   *) echo '# Vault did not find yours, or your token cannot look it up.' ;;
 esac`;
 

@@ -71,7 +71,9 @@ export async function withRecovery<Result>(
 }
 
 async function readMemoryOrWarn(spoolPath: string | undefined, host: Host): Promise<SavedMemories> {
-  const warning = 'cannot read the saved state, so a deleted snapshot might go unnoticed: run this as root';
+  const warning =
+    'cannot read the saved state. If it is from the daemon for these snapshots, run this as root, ' +
+    'or a deleted snapshot might go unnoticed';
   const directories = await listDaemonDirectories(spoolPath, host);
   return await readSavedMemories(directories, (path) => printNotice(`${path}: ${warning}`, host));
 }

@@ -10,6 +10,7 @@
 import { type Host, isJournal } from '../../base/host.ts';
 import type { Note } from '../../base/note.ts';
 import { toOneLine, toPrintableJson } from '../../base/text/one-line.ts';
+import { toShellWord } from '../../base/text/shell-word.ts';
 import { ERROR_CODES, type SnapshotError } from '../../errors.ts';
 import { exitCodeOf, type Result } from '../result.ts';
 import { describeAge, formatCell } from './format-cell.ts';
@@ -20,6 +21,8 @@ import { UNLIMITED_WIDTH, wrapText } from './wrap.ts';
 interface Screen {
   readonly width: number;
   readonly paint: Paint;
+  /** The flag `--config` of this command, which the commands in a fix need, too. */
+  readonly configFlag: string | undefined;
 }
 
 /** Prints the result of a command to stdout. */
@@ -41,12 +44,13 @@ export function printPlan(plan: Result, host: Host): void {
 
 /** Prints an error that ended a command before it had a result. */
 export function printError({ message, advice, code, trace = [] }: SnapshotError, host: Host): void {
-  const { width, paint } = screenOf(host, host.isStderrTerminal);
+  const screen = screenOf(host, host.isStderrTerminal);
+  const { width, paint } = screen;
   const lines: string[] = [];
   for (const line of message.split('\n'))
     lines.push(...wrapText('', `${paint('red', 'vault-snapshotd:')} ${toOneLine(line)} (${code})`, width));
   for (const frame of trace) lines.push(`    ${toOneLine(frame)}`);
-  if (isHelpful(advice)) lines.push(...wrapText('fix: ', toOneLine(advice), width));
+  if (isHelpful(advice)) lines.push(...renderFix('fix: ', advice, screen));
   // The systemd journal reads the prefix <3> as the priority "error".
   const priority = isJournal(host) ? '<3>' : '';
   for (const line of lines) host.err(`${priority}${line}\n`);
@@ -67,7 +71,19 @@ export function printQuestion(question: string, host: Host): void {
 }
 
 function screenOf(host: Host, isTerminal: boolean): Screen {
-  return { width: isTerminal ? host.columns() : UNLIMITED_WIDTH, paint: createPainter(host.env, isTerminal) };
+  const paint = createPainter(host.env, isTerminal);
+  if (!isTerminal) return { width: UNLIMITED_WIDTH, paint, configFlag: undefined };
+  const words = host.argv.flatMap((word) => word.split(/(?<=^--config)=/));
+  const config = words.includes('--config') ? words[words.indexOf('--config') + 1] : undefined;
+  return { width: host.columns(), paint, configFlag: config && `--config ${toShellWord(config)}` };
+}
+
+/** Matches one of our commands that reads a configuration, but does not name one. */
+const COMMAND_WITHOUT_CONFIG = /"vault-snapshotd (?!init|keygen|[^"]*(?:--config|--help))/g;
+
+function renderFix(label: string, fix: string, { width, configFlag }: Screen): readonly string[] {
+  const text = configFlag ? fix.replace(COMMAND_WITHOUT_CONFIG, (start) => `${start}${configFlag} `) : fix;
+  return wrapText(label, toOneLine(text), width);
 }
 
 function renderResult({ summary = [], rows, problems }: Result, screen: Screen, now: Date): string {
@@ -89,7 +105,8 @@ function renderSummaryLine(line: string, width: number): readonly string[] {
   return wrapText(number, line.slice(number.length), width);
 }
 
-function renderNote(note: Note, { width, paint }: Screen, now: Date): readonly string[] {
+function renderNote(note: Note, screen: Screen, now: Date): readonly string[] {
+  const { width, paint } = screen;
   const { code, cluster, destination, subject, message, since, fix, stack = [] } = note;
   const sentence = toOneLine(
     [cluster, destination, subject, message].filter((part) => part !== undefined).join(': '),
@@ -101,7 +118,7 @@ function renderNote(note: Note, { width, paint }: Screen, now: Date): readonly s
     const age = describeAge('since', now.getTime() - Date.parse(since));
     lines.push(`      since: ${formatCell('since', since, now)} (${age})`);
   }
-  if (isHelpful(fix)) lines.push(...wrapText('      fix: ', toOneLine(fix), width));
+  if (isHelpful(fix)) lines.push(...renderFix('      fix: ', fix, screen));
   return lines;
 }
 

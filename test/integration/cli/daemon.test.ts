@@ -141,7 +141,7 @@ it('takes snapshots at startup, on SIGUSR1 and on request, and reports its statu
   );
   expect(await fixture.call(['accept', 'clone'])).toMatchObject({
     code: 0,
-    stdout: 'no break is on record\n',
+    stdout: 'no sign of a clone is on record\n',
   });
   expect(await fixture.call(['accept', 'missing'])).toMatchObject({
     code: 5,

@@ -103,6 +103,17 @@ describe('a command in a fix', () => {
     expect(printFix(fix).map((line) => line.trim())).toEqual(expected);
   });
 
+  it.each([
+    [['list', '--config', 'my file']],
+    [['--config=my file', 'list']],
+  ])('keeps the configuration of %j', (argv) => {
+    const host = new FakeHost({ argv, env: { NO_COLOR: '1' }, isStdoutTerminal: true, columns: () => 80 });
+    const fix = 'run "vault-snapshotd copy", or "vault-snapshotd keygen"';
+    printResult({ rows: [], problems: [{ message: 'broken', fix }] }, false, host);
+    expect(host.stdout).toContain("  vault-snapshotd --config 'my file' copy\n");
+    expect(host.stdout).toContain('  vault-snapshotd keygen\n');
+  });
+
   it('has its own line in the default advice of every error', () => {
     for (const { advice } of Object.values(ERROR_CODES)) {
       const fix = formatAdvice(advice, 'bank');

@@ -9,12 +9,13 @@ import { readSources } from '../../support/repository/source-tree.ts';
 const SHELL_OPERATOR =
   /&&|\|\||\S \|\s|\s\d?>>? ?[\w/$&"]|\s<[< ]|\$\(|; (?:do|done|then|sudo|ch(?:mod|own|grp)|systemctl)\b/;
 
-/** The strings in these files are scripts, a web page, or examples for a shell, and not fixes. */
+/** The strings in these files are scripts, patterns, a web page, or examples for a shell, and not fixes. */
 const FILES_WITHOUT_FIXES = [
   'src/base/text/shell-word.ts',
   'src/cli/commands/init.ts',
   'src/cli/files/role-script.ts',
   'src/cli/program.ts',
+  'src/cli/render/wrap.ts',
   'src/monitoring/page/page.ts',
   'src/recovery/sandbox/isolation.ts',
   'src/recovery/sandbox/server-directory.ts',

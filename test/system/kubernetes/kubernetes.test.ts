@@ -157,8 +157,7 @@ class Operator {
     await this.servers.unseal([first]);
     for (const pod of others) {
       const command = this.#documentedBlock('raft join').replace(/exec \S+/, `exec ${pod}`);
-      const isUp = async () => (await this.servers.request(pod, 'GET', 'sys/seal-status')).status === 200;
-      await until(`${pod} to start`, isUp);
+      await this.servers.awaitStart(pod);
       await until(`${pod} to join`, () => runShell(command));
       await this.servers.unseal([pod]);
     }

@@ -131,6 +131,16 @@ export class ServerSet {
     }
   }
 
+  /** With `OrderedReady`, a pod only starts when all earlier ones are ready. So the error shows their state. */
+  async awaitStart(pod: string): Promise<void> {
+    const isUp = async () => (await this.request(pod, 'GET', 'sys/seal-status')).status === 200;
+    try {
+      await until(`${pod} to start`, isUp);
+    } catch (cause) {
+      throw new Error(`${pod} has not started:\n${await this.#describe()}`, { cause });
+    }
+  }
+
   /** Returns the state of the pods and of autopilot, and the end of each server's log. */
   async #describe(): Promise<string> {
     const autopilot = this.request(this.pods[0]!, 'GET', 'sys/storage/raft/autopilot/state');

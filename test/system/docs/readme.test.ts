@@ -290,7 +290,7 @@ VAULT_SNAPSHOTD_NOTIFY_WEBHOOK=${WEBHOOK_URL}
 `;
   await writeFile(host.system.path(`${directory}/snapshot.env`), variables, { mode: 0o644 });
   const { stdout, stderr } = await host.type('sudo vault-snapshotd check');
-  const [, fix] = /fix: run (.*snapshot\.env)$/m.exec(`${stdout}${stderr}`) ?? [];
+  const [, fix] = /fix: run (.*snapshot\.env')$/m.exec(`${stdout}${stderr}`) ?? [];
   expect(fix, `${stdout}${stderr}`).toBeDefined();
-  await host.must(`sudo sh -c '${fix}'`);
+  await host.must(`sudo ${fix}`);
 }

@@ -206,14 +206,15 @@ async function compare(title: string, binary: string, programs: readonly Program
 
 async function renderTable(runsByVariant: ReadonlyMap<Variant, readonly Run[]>): Promise<string> {
   const [curl = []] = runsByVariant.values();
-  const rows = [['', 'time', 'to curl', 'CPU', 'peak memory', 'idle memory', 'of which private']];
+  const rows = [['', 'time', 'to curl (range)', 'CPU', 'peak memory', 'idle memory', 'of which private']];
   rows.push(rows[0]!.map(() => '---'));
   for (const [{ name, pid }, runs] of runsByVariant) {
     const idle = async (field: string) => (pid ? `${(await readMegabytes(pid, field)).toFixed(0)} MB` : '');
+    const ratios = runs.map(({ seconds }, round) => seconds / curl[round]!.seconds);
     rows.push([
       name,
       `${median(runs.map(({ seconds }) => seconds)).toFixed(2)} s`,
-      median(runs.map(({ seconds }, round) => seconds / curl[round]!.seconds)).toFixed(2),
+      `${median(ratios).toFixed(2)} (${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)})`,
       `${median(runs.map(({ cpuSeconds }) => cpuSeconds)).toFixed(2)} s`,
       `${median(runs.map(({ peakMegabytes }) => peakMegabytes)).toFixed(0)} MB`,
       await idle('VmRSS'),

@@ -50,7 +50,7 @@ it('rotates the secret ID, keeps its mode and the policy, and says how to destro
   expect(shell('vault policy read vault-snapshotd').stdout).toContain('Changed by the operator');
   for (const id of [oldId, newId]) expect(stdout + stderr).not.toContain(id);
   expect([await logIn(oldId), await logIn(newId)]).toEqual([200, 200]);
-  expect(shell(/^vault write .*destroy.*$/m.exec(stdout)?.[0] ?? 'false').status).toBe(0);
+  expect(shell(/^vault write (?:.*\\\n)+.*$/m.exec(stdout)?.[0] ?? 'false').status).toBe(0);
   expect([await logIn(oldId), await logIn(newId)]).toEqual([400, 200]);
 });
 

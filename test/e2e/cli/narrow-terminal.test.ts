@@ -36,7 +36,7 @@ it('prints the command and the policy of a fix on lines of their own', async () 
   const { directory, host, show } = await createFixture();
   const [missing] = await host.takeSnapshots(2);
   await directory.delete(missing!);
-  expect(await show('list')).toContainEqual(expect.stringMatching(/^vault-snapshotd accept missing[\w -]*$/));
+  expect(await show('list')).toContainEqual(`vault-snapshotd --config ${host.config} accept missing`);
 
   const { json } = await vault.request(
     'POST',

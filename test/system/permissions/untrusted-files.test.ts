@@ -228,7 +228,8 @@ describe('a command that handles keys', () => {
     const config = await write('theirs/snapshot.json', { addr: vault.address, ...destination });
     const command = [...BUNDLE_COMMAND, 'recover', 'secret/db', '--config', config].join(' ');
     const output = await runCommand(['script', '-qec', command, '/dev/null'], { TYPED: 'typed-token\n' });
-    expect(output).toContain(refusal(config));
+    // A terminal wraps the message.
+    expect(output.replaceAll(/\s+/g, ' ')).toContain(refusal(config));
     expect(output).not.toContain('Your Vault token');
     expect(vault.requests).toEqual([]);
   });

@@ -7,7 +7,7 @@ import { type Catalog, toFileList } from '../catalog/catalog.ts';
 import { type CatalogMemory, expectedFiles, rememberCatalog } from '../catalog/memory.ts';
 import type { Listing } from '../catalog/read/listing.ts';
 import { readCatalog } from '../catalog/read/read-catalog.ts';
-import { classifyAbsent } from '../catalog/view.ts';
+import { classifyAbsent, EMPTY_VIEW } from '../catalog/view.ts';
 import type { Destination } from '../cluster/cluster.ts';
 import type { SavedMemory } from '../cluster/state/saved-memories.ts';
 import { formatMessage, SnapshotError, toExpectedError } from '../errors.ts';
@@ -16,7 +16,6 @@ import { MAX_CLOCK_SKEW_MS } from '../snapshot/stored-snapshot.ts';
 import type { Recovery } from './recovery.ts';
 import type { GapKind, TimelineGap } from './select/decide.ts';
 
-const NO_MEMORY: CatalogMemory = { seen: [] };
 const LIST_ADVICE = 'run "vault-snapshotd list", and check that no recent snapshot is missing';
 
 /** Returns this host's memories of all destinations, and a gap for each state file that cannot be read. */
@@ -35,12 +34,12 @@ export async function readExpectedSnapshots(
   now: Date,
   signal: AbortSignal,
 ) {
-  const reading = await readCatalog(destination, listing, NO_MEMORY, signal).catch(
+  const reading = await readCatalog(destination, listing, EMPTY_VIEW, signal).catch(
     (error: unknown) => ({ result: 'unreadable', error: toExpectedError(error, signal) }) as const,
   );
   const stored = reading.result === 'read' ? reading.catalog : undefined;
   // A later catalog replaces an outdated memory. And it also counts by itself, so that no memory can hide anything.
-  const fromCatalog = rememberCatalog(NO_MEMORY, stored, destination);
+  const fromCatalog = rememberCatalog(EMPTY_VIEW, stored, destination);
   const updated = memories
     .filter((saved) => isMemoryOf(saved, destination, stored))
     .map((saved) => ({ ...saved, memory: rememberCatalog(saved.memory, stored, destination) }));

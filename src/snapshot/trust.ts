@@ -8,7 +8,7 @@ import type { Signatures } from './signature.ts';
 import type { ManifestSummary } from './stored-snapshot.ts';
 
 export type Trust =
-  /** Its manifest has a valid signature, which proves its name. So it needs no check for a replay. */
+  /** The snapshot's manifest has a valid signature, so it cannot be an old snapshot under a new name. */
   | 'signed'
   /** No key is configured, so nothing proves who has stored it. It gets every check. */
   | 'unproven'

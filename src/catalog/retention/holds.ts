@@ -35,7 +35,7 @@ export interface HoldContext extends PolicyContext {
   readonly hasInvalidFrequency?: boolean | undefined;
   /** How far `now` is ahead of Vault's clock. It is negative if `now` is behind. */
   readonly skewMs?: number | undefined;
-  /** For each snapshot that is missing at another destination, the name of that destination. */
+  /** Maps the name of each snapshot that another destination has lost to the name of that destination. */
   readonly missingAt?: ReadonlyMap<string, string>;
 }
 

@@ -4,7 +4,7 @@ import { DAY_MS, formatBytes, HOUR_MS, MINUTE_MS } from '../../base/units.ts';
 export const EMPTY_CELL = '-';
 
 const ISO_TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d:[\d.]+Z$/;
-/** For these times, the reader wants to know how far away they are. The others identify a moment. */
+/** These fields show their time relative to now, such as `5m ago`. All other fields show it in UTC. */
 const RELATIVE_TIME_FIELDS = ['latest', 'next'];
 
 /**

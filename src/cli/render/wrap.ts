@@ -5,7 +5,7 @@
 //          vault-snapshotd check --offline
 //
 // Commands are recognized in the finished text, because a fix can also come from the daemon or a saved state.
-// So write a command in double quotes, or at the end of a sentence after "run" or a colon.
+// To be recognized, a command must be in double quotes, or follow "run" or a colon and end its sentence.
 
 import stringWidth from 'string-width';
 import wrapAnsi from 'wrap-ansi';
@@ -28,7 +28,7 @@ const END_OF_SENTENCE = String.raw`$|\. [A-Z]|, (?:then|and|or) |; nothing was |
 const QUOTED_COMMAND = `"((?:${UNAMBIGUOUS_PROGRAMS}|${OTHER_PROGRAMS}) ${SHELL_TEXT}+)"`;
 const BARE_COMMAND = `(?<=: |\\b[Rr]un )((?:${UNAMBIGUOUS_PROGRAMS}) (?:${SHELL_TEXT}|")+?)(?=${END_OF_SENTENCE})`;
 const POLICY_RULE = String.raw`(path "[^"]+" \{ capabilities = \[[^\]]+\] \})`;
-/** Also matches the punctuation after the command, which would otherwise begin the next line. */
+/** Matches a command or a policy rule with the punctuation after it, which would otherwise begin the next line. */
 const COMMAND = new RegExp(`(?:${QUOTED_COMMAND}|${BARE_COMMAND}|${POLICY_RULE})[.,:;]?`, 'g');
 
 /**

@@ -1,8 +1,8 @@
 // Reads what the daemons, watchers and `--once` runs of this host remember about their destinations, for a recovery.
 //
-// A state file is named after Vault's URL, but a recovery often uses another one, such as that of an empty server.
-// So this reads all state files. Root also reads the files of the daemon's user. That is safe, because a memory can
-// only make a recovery expect more snapshots, never trust one.
+// All state files are read, because each is named after Vault's URL, and a recovery often uses another URL, such as
+// that of an empty server. Root also reads the files of the daemon's user. That is safe, because a memory can only
+// make a recovery expect more snapshots, never trust one.
 
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';

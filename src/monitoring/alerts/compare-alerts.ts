@@ -31,7 +31,7 @@ export const OpenAlertSchema = v.object({
   reported_failing: v.boolean(),
   /** When the problem that was last sent began. It can be later than `alert.since`, which never changes. */
   reported_since: DateString,
-  /** For the topic `missing`, the files that were missing when the alert was last sent, and still are. */
+  /** The missing files that this alert has already reported. Only an alert with the topic `missing` has them. */
   reported_missing: v.optional(v.array(v.string())),
   /** Whether the last delivery has failed, so that the alert might or might not be open at the target. */
   is_uncertain: v.optional(v.literal(true)),

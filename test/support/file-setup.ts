@@ -1,11 +1,14 @@
 // Vitest runs this file before each test file, in the worker.
 
 import { flushCompileCache } from 'node:module';
-import { afterAll, beforeAll } from 'vitest';
+import { afterAll, aroundEach, beforeAll } from 'vitest';
+import { runWithDeadline } from './helpers/wait.ts';
 import { countStarts } from './start-counter.ts';
 
 // Node would only write its cache when the worker exits, which is too late for the other processes.
 beforeAll(() => flushCompileCache());
+
+aroundEach((runTest, { task }) => runWithDeadline(task.timeout, runTest));
 
 const stopCounting = countStarts();
 // biome-ignore lint/correctness/noEmptyPattern: vitest requires that the first parameter is destructured.

@@ -1,4 +1,4 @@
-// Tests that a wait for a server or a daemon does not outlast that process.
+// Tests that a wait for a server or a daemon outlasts neither that process nor its test.
 
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -6,7 +6,7 @@ import { expect, it } from 'vitest';
 import { ServerChild } from '../../support/helpers/child.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
-import { untilWhileRunning } from '../../support/helpers/wait.ts';
+import { runWithDeadline, until, untilWhileRunning } from '../../support/helpers/wait.ts';
 import { startProgram } from '../../support/program/program.ts';
 
 const never = async () => false;
@@ -48,6 +48,14 @@ it('shows the log of a server that hangs', async () => {
   await server.until('its first line', async () => (await server.readLog()) !== '');
 
   await expect(untilWhileRunning(server, 'a response', never, 1)).rejects.toThrow(
-    'waited 0.001 s for a response. The log ends with:\nwaiting for a lock',
+    'timed out waiting for a response. The log ends with:\nwaiting for a lock',
+  );
+});
+
+it('ends a wait before its test times out, even if the check hangs', async () => {
+  const hang = () => new Promise<never>(() => undefined);
+
+  await expect(runWithDeadline(1, () => until('a response', hang))).rejects.toThrow(
+    'timed out waiting for a response',
   );
 });

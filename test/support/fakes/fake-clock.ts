@@ -1,4 +1,5 @@
 import type { Clock } from '../../../src/base/time/clock.ts';
+import { waitFor } from '../helpers/wait.ts';
 
 /** A caller of `waitUntil` that is still waiting. */
 interface Sleeper {
@@ -54,9 +55,10 @@ export class FakeClock implements Clock {
   /** Resolves when this many sleepers are waiting, which means that all other work is done. */
   async untilAsleep(count = 1): Promise<void> {
     while (this.#sleepers.length < count) {
-      await new Promise<void>((resolve) => {
+      const fellAsleep = new Promise<void>((resolve) => {
         this.#fellAsleep = resolve;
       });
+      await waitFor(fellAsleep, () => new Error(`only ${this.#sleepers.length} of ${count} tasks are waiting for the clock`));
     }
   }
 

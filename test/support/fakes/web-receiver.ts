@@ -3,6 +3,7 @@ import { text } from 'node:stream/consumers';
 import type { Certificate } from '../helpers/certificates.ts';
 import { serve } from '../helpers/serve.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
+import { waitFor } from '../helpers/wait.ts';
 
 export interface ReceivedRequest {
   readonly method: string;
@@ -43,9 +44,10 @@ export class WebReceiver {
   /** Resolves when this number of requests have arrived since the start. */
   async until(count: number): Promise<void> {
     while (this.received.length < count) {
-      await new Promise<void>((resolve) => {
+      const arrived = new Promise<void>((resolve) => {
         this.#arrived = resolve;
       });
+      await waitFor(arrived, () => new Error(`only ${this.received.length} of ${count} requests have arrived`));
     }
   }
 

@@ -11,10 +11,9 @@ import { globSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import type { Readable } from 'node:stream';
-import { NEVER_ABORTED, withTimeout } from '../../../src/base/async/timeout.ts';
 import { dyingWithParent } from '../helpers/child.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
-import { type Check, untilWhileRunning, WAIT_TIMEOUT_MS } from '../helpers/wait.ts';
+import { type Check, untilWhileRunning, WAIT_TIMEOUT_MS, waitFor } from '../helpers/wait.ts';
 import { ROOT } from '../repository/root.ts';
 
 export const PROGRAM = join(ROOT, 'bin/vault-snapshotd');
@@ -78,10 +77,10 @@ export interface ProgramChild extends EventEmitter {
 
 /** A program whose output a test can wait for. */
 export class RunningProgram {
-  readonly ended: Promise<ProgramResult>;
   /** The lines of the log (stderr) so far. */
   readonly lines: string[] = [];
   readonly #child: ProgramChild;
+  readonly #result: Promise<ProgramResult>;
   readonly #stdout: Uint8Array[] = [];
   readonly #watchers = new Set<() => void>();
   #nextLineIndex = 0;
@@ -94,7 +93,11 @@ export class RunningProgram {
       this.lines.push(line);
       this.#notify();
     });
-    this.ended = this.#untilEnded();
+    this.#result = this.#untilEnded();
+  }
+
+  get ended(): Promise<ProgramResult> {
+    return waitFor(this.#result, () => new Error(`the program has not ended:\n${this.readLog()}`));
   }
 
   get pid(): number {
@@ -126,8 +129,7 @@ export class RunningProgram {
   /** Waits for a log line that matches, and returns it. The search begins after the previous match. */
   async line(pattern: RegExp): Promise<string> {
     const missingLine = (when: string) => new Error(`no line ${pattern} ${when}:\n${this.lines.join('\n')}`);
-    const search = async (signal: AbortSignal) => {
-      signal.addEventListener('abort', () => this.#notify());
+    const search = async () => {
       for (;;) {
         const matchIndex = this.lines.findIndex(
           (line, index) => index >= this.#nextLineIndex && pattern.test(line),
@@ -137,11 +139,10 @@ export class RunningProgram {
           return this.lines[matchIndex]!;
         }
         if (this.#hasEnded) throw missingLine('before the end');
-        signal.throwIfAborted();
         await new Promise<void>((wake) => this.#watchers.add(wake));
       }
     };
-    return await withTimeout(NEVER_ABORTED, WAIT_TIMEOUT_MS, () => missingLine('in time'), search);
+    return await waitFor(search(), () => missingLine('in time'), WAIT_TIMEOUT_MS);
   }
 
   async #untilEnded(): Promise<ProgramResult> {

@@ -1,17 +1,16 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { stripVTControlCharacters } from 'node:util';
-import { NEVER_ABORTED, withTimeout } from '../../../src/base/async/timeout.ts';
 import { dyingWithParent } from '../helpers/child.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
-import { WAIT_TIMEOUT_MS } from '../helpers/wait.ts';
+import { WAIT_TIMEOUT_MS, waitFor } from '../helpers/wait.ts';
 
 /** Runs a program in a real terminal, which `script` provides. */
 export class Terminal {
   /** The output with its control characters. */
   raw = '';
-  readonly ended: Promise<number | null>;
   readonly #child: ChildProcess;
+  readonly #exitCode: Promise<number | null>;
   #wake: (() => void) | undefined;
   #searchOffset = 0;
   #hasEnded = false;
@@ -32,11 +31,15 @@ export class Terminal {
       this.raw += text;
       this.#wake?.();
     });
-    this.ended = once(this.#child, 'close').then(([code]: unknown[]) => {
+    this.#exitCode = once(this.#child, 'close').then(([code]: unknown[]) => {
       this.#hasEnded = true;
       this.#wake?.();
       return code as number | null;
     });
+  }
+
+  get ended(): Promise<number | null> {
+    return waitFor(this.#exitCode, () => new Error(`the program has not ended:\n${this.screen}`));
   }
 
   /** The lines as the program has printed them, without control characters. */
@@ -59,19 +62,19 @@ export class Terminal {
   /** Waits until the screen shows this text. The search begins after the previous match. */
   async until(text: string): Promise<void> {
     const missingText = () => new Error(`no ${JSON.stringify(text)} in\n${this.screen}`);
-    await withTimeout(NEVER_ABORTED, WAIT_TIMEOUT_MS, missingText, async (signal) => {
-      signal.addEventListener('abort', () => this.#wake?.());
+    const search = async () => {
       for (;;) {
         const index = this.screen.indexOf(text, this.#searchOffset);
         if (index >= 0) {
           this.#searchOffset = index + text.length;
           return;
         }
-        if (this.#hasEnded || signal.aborted) throw missingText();
+        if (this.#hasEnded) throw missingText();
         const change = Promise.withResolvers<void>();
         this.#wake = change.resolve;
         await change.promise;
       }
-    });
+    };
+    await waitFor(search(), missingText, WAIT_TIMEOUT_MS);
   }
 }

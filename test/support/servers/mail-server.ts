@@ -7,6 +7,7 @@ import { dyingWithParent } from '../helpers/child.ts';
 import { freePorts } from '../helpers/ports.ts';
 import { scratchDirectory } from '../helpers/scratch.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
+import { waitFor } from '../helpers/wait.ts';
 import { AIOSMTPD, serverBinary } from './install/binaries.ts';
 
 export interface ReceivedEmail {
@@ -74,9 +75,10 @@ export class MailServer {
   /** Waits for the email with this number, and returns it. The first email has the number 1. */
   async email(number: number): Promise<ReceivedEmail> {
     while (this.received.length < number) {
-      await new Promise<void>((resolve) => {
+      const arrived = new Promise<void>((resolve) => {
         this.#arrived = resolve;
       });
+      await waitFor(arrived, () => new Error(`only ${this.received.length} of ${number} emails have arrived`));
     }
     return this.received[number - 1]!;
   }

@@ -10,9 +10,18 @@ import { runNode } from './run.ts';
 const ROOT = join(import.meta.dirname, '..');
 const TAG = `v${PACKAGE.version}`;
 const TOOLS = ['go', 'dpkg-deb', 'rpm', 'readelf', 'qemu-aarch64'];
+const FILES_WITH_VERSION = [
+  'package-lock.json',
+  'charts/vault-snapshotd/Chart.yaml',
+  'charts/vault-snapshotd/README.md',
+  'docs/installing.md',
+  'docs/kubernetes.md',
+  '.github/ISSUE_TEMPLATE/bug.yaml',
+];
+/** Finds our version in those files. */
+const VERSION_PATTERN = /(?<=vault-snapshotd[: ]|"vault-snapshotd",\s+"version": "|^(?:version|appVersion): )\d+\.\d+\.\d+/gm;
 const VITEST = ['node_modules/vitest/vitest.mjs', 'run'];
 const STEPS = {
-  'checking the version': [...VITEST, 'test/unit/project/version.test.ts'],
   'building the files': ['scripts/package.ts', 'x64', 'arm64'],
   'checking the files': [...VITEST, '--reporter=verbose', 'test/system/packaging/release-files.test.ts'],
 };
@@ -30,6 +39,12 @@ if (tag !== TAG) fail(`the tag is ${tag}, but package.json has version ${PACKAGE
 const [latestSection = ''] = /^## .*/m.exec(readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8')) ?? [];
 if (!latestSection.startsWith(`## ${PACKAGE.version} `))
   fail(`CHANGELOG.md begins with "${latestSection}", but package.json has version ${PACKAGE.version}`);
+
+for (const path of FILES_WITH_VERSION) {
+  const versions = readFileSync(join(ROOT, path), 'utf8').match(VERSION_PATTERN);
+  const otherVersion = versions?.find((version) => version !== PACKAGE.version);
+  if (otherVersion) fail(`${path} has version ${otherVersion}, but package.json has ${PACKAGE.version}`);
+}
 
 const missingTools = TOOLS.filter((tool) => spawnSync(tool, ['--version']).error !== undefined);
 if (missingTools.length > 0)

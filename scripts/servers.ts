@@ -1,6 +1,6 @@
 import {
   ALL_SERVERS,
-  DEBIAN_SERVERS,
+  SYSTEM_SERVERS,
   isConda,
   QUICK_SERVERS,
   type ServerSource,
@@ -9,8 +9,8 @@ import { installServer } from '../test/support/servers/install/install.ts';
 import { prepareNfpm } from './package/nfpm.ts';
 
 /**
- * Installs the servers that `npm test` needs. With `--debian`, it installs those for `.ci/run`, and with
- * `--all`, those for `test:full`. Prints their paths as JSON, unless `--quiet` is given.
+ * Installs the servers that `npm test` needs. With `--system`, it installs those for `.ci/run`, and with
+ * `--full`, those for `test:full`. Prints their paths as JSON, unless `--quiet` is given.
  */
 async function main(args: readonly string[]): Promise<void> {
   const stop = new AbortController();
@@ -25,13 +25,13 @@ async function main(args: readonly string[]): Promise<void> {
   // Install the conda packages one after the other, because micromamba locks its cache.
   for (const source of sources.filter(isConda)) paths.push(await install(source));
   // Build nFPM now, because several test files would otherwise build it at once.
-  if (args.includes('--debian') || args.includes('--all')) await prepareNfpm();
+  if (args.includes('--system') || args.includes('--full')) await prepareNfpm();
   if (!args.includes('--quiet')) console.log(JSON.stringify(Object.fromEntries(paths)));
 }
 
 function selectServers(args: readonly string[]): readonly ServerSource[] {
-  if (args.includes('--all')) return ALL_SERVERS;
-  return args.includes('--debian') ? DEBIAN_SERVERS : QUICK_SERVERS;
+  if (args.includes('--full')) return ALL_SERVERS;
+  return args.includes('--system') ? SYSTEM_SERVERS : QUICK_SERVERS;
 }
 
 await main(process.argv.slice(2)).catch((error: unknown) => {

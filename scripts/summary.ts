@@ -1,7 +1,7 @@
 import type { Reporter, SerializedError, TestCase, TestModule, TestSuite } from 'vitest/node';
 import { countStarts, formatStarts } from '../test/support/start-counter.ts';
 
-export interface Failure {
+interface Failure {
   readonly name: string;
   /** The first line of the first error. */
   readonly message: string;
@@ -9,11 +9,18 @@ export interface Failure {
 
 /**
  * A vitest reporter that prints the failures and totals at the end, so that even a truncated log contains
- * them.
+ * them. It also fails a run in which no test has run, such as one with a misspelled `-t`.
  */
 export const summaryReporter: Reporter = {
   onTestRunEnd(modules, unhandledErrors) {
-    printSummary(passedCountOf(modules), failuresOf(modules, unhandledErrors));
+    const passedCount = modules.flatMap((module) => [...module.children.allTests('passed')]).length;
+    const failures = failuresOf(modules, unhandledErrors);
+    if (passedCount === 0 && failures.length === 0) {
+      failures.push({ name: 'the run', message: 'no test has run' });
+      process.exitCode = 1;
+    }
+    for (const { name, message } of failures) console.log(`FAILED ${name}: ${message}`);
+    console.log(`${passedCount} passed, ${failures.length} failed`);
   },
 };
 
@@ -47,16 +54,7 @@ export function createStartsReporter(): Reporter {
   };
 }
 
-export function printSummary(passedCount: number, failures: readonly Failure[]): void {
-  for (const { name, message } of failures) console.log(`FAILED ${name}: ${message}`);
-  console.log(`${passedCount} passed, ${failures.length} failed`);
-}
-
-export function passedCountOf(modules: readonly TestModule[]): number {
-  return modules.flatMap((module) => [...module.children.allTests('passed')]).length;
-}
-
-export function failuresOf(
+function failuresOf(
   modules: readonly TestModule[],
   unhandledErrors: readonly SerializedError[],
 ): Failure[] {

@@ -1,66 +1,79 @@
+// Builds the program, installs the servers and runs vitest. A test's folder decides which command runs it, and
+// only `npm run test:full` runs the files named `*.nightly.test.ts`.
+
+import { globSync } from 'node:fs';
+import { join, relative } from 'node:path';
 import { parseCLI } from 'vitest/node';
 import { runNode } from './run.ts';
-import { FULL_VAULT_2_TESTS, FULL_VAULT_TESTS, NPM_TEST_FOLDERS } from './test-levels.ts';
 
-const VITEST = ['node_modules/vitest/vitest.mjs', 'run'];
+const ROOT = join(import.meta.dirname, '..');
+/** These folders run if no path is given, except with `--full`, which runs all. */
+const DEFAULT_FOLDERS = ['test/unit/', 'test/integration/', 'test/journeys/'];
 
-/**
- * Builds the program, installs the servers and runs vitest. There is one mode for each level of tests:
- *
- * - Without a flag, it is `npm test`, and only runs tests that need neither root nor large servers.
- * - `--debian` is for `.ci/run`, and also runs the slow and system tests.
- * - `--full` is `npm run test:full`. It also runs the nightly tests, and repeats the server tests on Vault.
- *
- * All other arguments, such as paths, are passed to vitest.
- */
+/** Each level can run the tests of the levels before it. Its flag is also passed to servers.ts. */
+const LEVELS = [
+  { flag: '', command: 'npm test --', canRun: (file: string) => !isSystem(file) && !isNightly(file) },
+  { flag: '--system', command: '.ci/run', canRun: (file: string) => !isNightly(file) },
+  { flag: '--full', command: 'npm run test:full --', canRun: () => true },
+] as const;
+
+type Level = (typeof LEVELS)[number];
+
+/** Returns the exit code. Any argument other than a level's flag and the paths is passed to vitest. */
 async function main(args: readonly string[]): Promise<number> {
-  const isFull = args.includes('--full');
-  const isOnDebian = args.includes('--debian');
-  const vitestArgs = args.filter((arg) => arg !== '--full' && arg !== '--debian');
-  const paths = parseCLI(['vitest', 'run', ...vitestArgs]).filter;
-  const withDefaultPaths = (defaults: readonly string[]) => [
-    ...(paths.length > 0 ? [] : defaults),
-    ...vitestArgs,
-  ];
+  const level = LEVELS.find(({ flag }) => args.includes(flag)) ?? LEVELS[0];
+  const isFull = level.flag === '--full';
+  const paths = parseCLI(['vitest', 'run', ...args.filter((arg) => arg !== level.flag)]).filter;
+  const options = args.filter((arg) => arg !== level.flag && !paths.includes(arg));
 
-  // Vitest would silently ignore a path whose tests belong to a higher level.
-  const nightlyPath = paths.find((path) => path.includes('.nightly'));
-  if (nightlyPath && !isFull) return refusePath(nightlyPath, 'npm run test:full --');
-  const slowPath = paths.find((path) => /\.slow|test\/system\b/.test(path));
-  if (slowPath && !isFull && !isOnDebian) return refusePath(slowPath, '.ci/run');
+  // Vitest would silently ignore such a path.
+  const refusals = paths.flatMap((path) => explainEmptyPath(path, level));
+  if (refusals.length > 0) {
+    console.error(refusals.join('\n'));
+    return 2;
+  }
 
-  const servers = ['scripts/servers.ts', '--quiet'];
-  if (isFull) servers.push('--all');
-  if (isOnDebian) servers.push('--debian');
-  const setupCodes = await Promise.all([runNode(['scripts/build.ts']), runNode(servers)]);
+  const setupCodes = await Promise.all([
+    runNode(['scripts/build.ts']),
+    runNode(['scripts/servers.ts', '--quiet', level.flag]),
+  ]);
   const setupFailure = setupCodes.find((code) => code !== 0);
   if (setupFailure) {
     console.log('no test was run\n0 passed, 1 failed');
     return setupFailure;
   }
 
-  if (isFull) {
-    const codes = [
-      await runFullOn('openbao', vitestArgs),
-      await runFullOn('vault', withDefaultPaths(FULL_VAULT_TESTS)),
-      paths.length > 0 ? 0 : await runFullOn('vault-2', withDefaultPaths(FULL_VAULT_2_TESTS)),
-    ];
-    return codes.find((code) => code !== 0) ?? 0;
-  }
-  if (isOnDebian) return await runNode([...VITEST, '--project=!nightly', ...vitestArgs]);
-  return await runNode([...VITEST, '--project=quick*', ...withDefaultPaths(NPM_TEST_FOLDERS)]);
+  const defaultPaths = isFull ? ['test/'] : DEFAULT_FOLDERS;
+  const files = (paths.length > 0 ? paths : defaultPaths).flatMap(findTests).filter(level.canRun);
+  // Some tests only run a sample of their cases. This variable makes that sample larger.
+  const env = isFull ? { VAULT_SNAPSHOTD_TEST_FULL: '1' } : {};
+  return await runNode(['node_modules/vitest/vitest.mjs', 'run', ...files, ...options], env);
 }
 
-function refusePath(path: string, command: string): number {
-  console.error(`${path}: needs tools that this command does not install`);
-  console.error(`fix: run "${command} ${path}" as root on Debian`);
-  return 2;
+/** Returns the lines of an error if the level runs no test at this path, and otherwise none. */
+function explainEmptyPath(path: string, level: Level): string[] {
+  const files = findTests(path);
+  if (files.some(level.canRun)) return [];
+  const neededLevel = LEVELS.find(({ canRun }) => files.some(canRun));
+  if (neededLevel === undefined) return [`${path}: matches no test`, 'fix: name a test file or its folder'];
+  return [
+    `${path}: needs tools that this command does not install`,
+    `fix: run "${neededLevel.command} ${path}" as root on Debian`,
+  ];
 }
 
-async function runFullOn(server: string, args: readonly string[]): Promise<number> {
-  // Some tests only run a sample of their cases. The first variable makes that sample larger.
-  const env = { VAULT_SNAPSHOTD_TEST_FULL: '1', VAULT_SNAPSHOTD_TEST_SERVER: server };
-  return await runNode([...VITEST, ...args], env);
+/** Returns the test files whose path contains this one, as vitest does. */
+function findTests(path: string): string[] {
+  const part = relative(ROOT, path) + (path.endsWith('/') ? '/' : '');
+  return globSync('test/**/*.test.ts', { cwd: ROOT }).filter((file) => file.includes(part));
+}
+
+function isSystem(file: string): boolean {
+  return file.startsWith('test/system/');
+}
+
+function isNightly(file: string): boolean {
+  return file.endsWith('.nightly.test.ts');
 }
 
 process.exitCode = await main(process.argv.slice(2));

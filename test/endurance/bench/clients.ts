@@ -1,5 +1,5 @@
 // Measures the latency of Vault's clients while Vault is idle, during our snapshot, and during one by curl, and
-// writes results/clients.md. It needs curl, and HashiCorp Vault from `npm run servers -- --all`.
+// writes results/clients.md. It needs curl, and HashiCorp Vault from `npm run servers -- --full`.
 //
 // Usage, after `npm run build`: node test/endurance/bench/clients.ts [megabytes [rounds]]
 //

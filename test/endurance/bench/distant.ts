@@ -1,5 +1,5 @@
 // Compares uploads and downloads with rclone, over a link with 50 ms of latency and 1 Gbit/s, and prints the
-// results. It needs root, and MinIO from `npm run servers -- --all`.
+// results. It needs root, and MinIO from `npm run servers -- --full`.
 //
 // Usage: node test/endurance/bench/distant.ts [megabytes,megabytes,... [rounds [service]]]
 // With a service, such as S3, it only prints the times of that service.

@@ -1,6 +1,6 @@
 // Compares the executable on OpenBao and Vault with curl, which verifies nothing, and writes results/bench.md.
 // Each round runs every variant once and compares it with curl in the same round, because the machine's load
-// changes. It needs curl and time, and Vault and MinIO from `npm run servers -- --all`.
+// changes. It needs curl and time, and Vault and MinIO from `npm run servers -- --full`.
 //
 // Usage: npm run bench -- [--baseline EXECUTABLE] [--megabytes 200] [--rounds 6] [--skip-vault]
 //

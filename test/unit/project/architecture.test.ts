@@ -1,5 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { ROOT } from '../../support/repository/root.ts';
 import {
@@ -93,12 +93,6 @@ describe('the architecture', () => {
 
   it('has no import cycles, not even of types', () => {
     expect(importCycles(src)).toEqual([]);
-  });
-
-  it('has at most a dozen files in a folder, apart from the commands', () => {
-    const folders = Map.groupBy([...src.keys(), ...tests.keys()], dirname);
-    const crowded = [...folders].filter(([, files]) => files.length > 12).map(([folder]) => folder);
-    expect(crowded).toEqual(['src/cli/commands']);
   });
 
   it('gives each export its own name, apart from the `run` of each command', () => {

@@ -184,38 +184,14 @@ export const QUICK_SERVERS: readonly ServerSource[] = [
   CHROMIUM,
 ];
 
-/**
- * The servers for the slow and system tests, which `.ci/run` can run. Ceph is left out: `startCeph`
- * installs it on demand, so that only its tests fail on a release other than Debian 12.
- */
-export const DEBIAN_SERVERS: readonly ServerSource[] = [
-  ...QUICK_SERVERS,
-  MOTO,
-  OPENBAO_2_6,
-  VAULT,
-  VAULT_2,
-  MINIO,
-  GARAGE,
-  KUBERNETES,
-  CONSUL_TEMPLATE,
-  HELMFILE,
-  CONDA_NODE,
-];
+/** The servers for `.ci/run`. A test that needs any other server is a nightly test. */
+export const SYSTEM_SERVERS: readonly ServerSource[] = [...QUICK_SERVERS, MOTO, OPENBAO_2_6, VAULT, MINIO];
+
 /** The servers for `npm run test:full`. */
 export const ALL_SERVERS: readonly ServerSource[] = [
-  TESTED_SERVER,
+  ...SYSTEM_SERVERS,
   OPENBAO,
-  SEAWEEDFS,
-  FAKE_GCS,
-  AIOSMTPD,
-  RCLONE,
-  PYFTPDLIB,
-  CHROMIUM,
-  MOTO,
-  OPENBAO_2_6,
-  VAULT,
   VAULT_2,
-  MINIO,
   GARAGE,
   CEPH,
   CONDA_NODE,
@@ -311,6 +287,6 @@ export async function serverBinary(source: ServerSource): Promise<string> {
   const program = await findServer(source);
   if (program !== undefined) return program;
   throw new Error(
-    `${source.name} is not installed: run "npm run servers${QUICK_SERVERS.includes(source) ? '' : ' -- --all'}"`,
+    `${source.name} is not installed: run "npm run servers${QUICK_SERVERS.includes(source) ? '' : ' -- --full'}"`,
   );
 }

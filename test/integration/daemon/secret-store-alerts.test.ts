@@ -1,9 +1,12 @@
 import { writeFile } from 'node:fs/promises';
+import type { ServerResponse } from 'node:http';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { MINUTE_MS } from '../../../src/base/units.ts';
 import { load } from '../../../src/configuration/load.ts';
 import { runDaemon } from '../../../src/daemon/daemon.ts';
+import { controlSocketPath, sendControlRequest } from '../../../src/monitoring/http/control-client.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
@@ -13,7 +16,7 @@ import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 
-it('alerts after 15 minutes if the store of an unused secret is down, and resolves the alert', async () => {
+it('alerts after 15 minutes if the store of an unused secret is down, and only resolves that after a read', async () => {
   const infisical = await FakeInfisical.start({ 'prod/SECRET_ID': 'hidden' });
   const root = await scratchDirectory();
   const path = join(root, 'snapshot.json');
@@ -29,15 +32,21 @@ it('alerts after 15 minutes if the store of an unused secret is down, and resolv
   const host = new FakeHost({ clock });
   const loaded = await load({ path, env: infisical.env, kinds: DRIVERS, clock });
   const [secret] = loaded.clusters[0]!.cachedSecrets;
-  const stop = new AbortController();
-  const daemon = runDaemon(
-    { host, path, isWatcher: true, load: async () => loaded },
-    { stop: stop.signal, abort: stop.signal, onHangup: () => undefined },
-  );
-  onTestFinished(async () => {
-    stop.abort();
-    await daemon;
-  });
+  /** Starts the daemon, and returns a function that stops it. */
+  const startDaemon = () => {
+    const stop = new AbortController();
+    const daemon = runDaemon(
+      { host, path, isWatcher: true, load: async () => loaded },
+      { stop: stop.signal, abort: stop.signal, onHangup: () => undefined },
+    );
+    const stopDaemon = async () => {
+      stop.abort();
+      await daemon;
+    };
+    onTestFinished(stopDaemon);
+    return stopDaemon;
+  };
+  const stopFirstDaemon = startDaemon();
 
   /**
    * Waits for a request to the secret store that is in progress, because it would time out if the clock
@@ -70,6 +79,24 @@ it('alerts after 15 minutes if the store of an unused secret is down, and resolv
   expect(clock.now().getTime() - Date.parse(alert.since)).toBeGreaterThanOrEqual(15 * MINUTE_MS);
   expect(linesOf('secret_store_unreachable')).toHaveLength(1);
 
+  // The next daemon checks for alerts when it stops, while it still waits for the store's first response.
+  await stopFirstDaemon();
+  await untilFetched();
+  const request = Promise.withResolvers<ServerResponse>();
+  infisical.fault = request.resolve;
+  const stopSecondDaemon = startDaemon();
+  const response = await request.promise;
+  const socketPath = controlSocketPath(settings.spool_path, 'watcher');
+  await until('a check of the cluster', async () => {
+    const status = await sendControlRequest(socketPath, 'GET', '/status', NEVER_ABORTED);
+    return JSON.stringify(status)?.includes(`"at":"${clock.now().toISOString()}"`);
+  });
+  await stopSecondDaemon();
+  expect(linesOf('problem_resolved')).toEqual([]);
+
   infisical.fault = undefined;
+  closeConnection(response);
+  await untilFetched();
+  startDaemon();
   await advanceUntil('problem_resolved');
 });

@@ -324,6 +324,7 @@ it('does not report a token that the daemon replaces by logging in again', async
 it.each([
   { lifetimeHours: 365 * 24, hoursLeft: 169, warnings: [] },
   { lifetimeHours: 365 * 24, hoursLeft: 167, warnings: ['expires at TIME'] },
+  { lifetimeHours: 90 * 24, hoursLeft: 167, warnings: ['expires at TIME'] },
   { lifetimeHours: 30 * 24, hoursLeft: 48, warnings: [] },
   { lifetimeHours: 24, hoursLeft: 2, warnings: [] },
   { lifetimeHours: 24, hoursLeft: 1, warnings: ['expires at TIME'] },

@@ -356,6 +356,13 @@ it.each<
     { disks: [SPOOL] },
   ],
   [
+    'disk disk_space',
+    'measuring another disk',
+    { disks: [SPOOL, { ...SPOOL, destination: 'disk', shortage: ACCESS_DENIED }] },
+    { disks: [SPOOL] },
+    { disks: [SPOOL, { ...SPOOL, destination: 'disk' }] },
+  ],
+  [
     'secret_store',
     'a restart',
     { process_failures: { secret_store: ACCESS_DENIED } },

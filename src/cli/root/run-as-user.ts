@@ -86,7 +86,7 @@ function selectSettings(env: Environment): Environment {
   return settings;
 }
 
-function selectPublicVariables(env: Environment): Environment {
+export function selectPublicVariables(env: Environment): Environment {
   const isPublic = ([name, value = '']: [string, string | undefined]) =>
     PUBLIC_VARIABLES.some((pattern) => pattern.test(name)) && !HAS_CREDENTIALS.test(value);
   return Object.fromEntries(Object.entries(env).filter(isPublic));

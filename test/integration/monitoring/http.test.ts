@@ -274,6 +274,24 @@ describe('the "listen" address', () => {
     expect((await fetchPath({ port }, path, headers)).status).toBe(status);
   });
 
+  it('also requires the token with TLS', async () => {
+    const { http, loopbackSettings, port } = await createService();
+    const authority = await Authority.create(await scratchDirectory());
+    const server = await authority.issue('server', { usage: 'server', names: ['IP:127.0.0.1'] });
+    const tls = { cert: server.certFile, key: server.keyFile };
+    await http.serve({ ...loopbackSettings, tls, token: literalSecret('the:token') });
+    const target = { host: '127.0.0.1', port, ca: await readFile(authority.caFile, 'utf8') };
+    expect((await fetchPath(target)).status).toBe(401);
+    expect((await fetchPath(target, '/status', { authorization: 'Bearer the:token' })).status).toBe(200);
+  });
+
+  it('also requires the token at a socket', async () => {
+    const { http } = await createService();
+    const socketPath = join(await scratchDirectory(), 'status');
+    await http.serve({ ...SOCKET_ONLY, address: `unix:${socketPath}`, token: literalSecret('the:token') });
+    expect((await fetchPath({ socketPath })).status).toBe(401);
+  });
+
   it('reloads its certificate, and keeps the last valid one', async () => {
     const { http, log, loopbackSettings, port } = await createService();
     const directory = await scratchDirectory();

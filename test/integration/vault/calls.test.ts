@@ -90,11 +90,11 @@ describe('call', () => {
     expect([server.requests.length, otherServer.requests.length]).toEqual([1, 0]);
   });
 
-  it('redacts secrets of the request in an error response', async () => {
-    const server = await startServer(({ json, headers }) => ({
-      status: 400,
-      json: { errors: [`cannot use ${JSON.stringify(json)} and ${headers['x-vault-token']}`] },
-    }));
+  it('redacts secrets of the request wherever an error response repeats them', async () => {
+    const server = await startServer(({ json, headers }) => {
+      const quote = `${JSON.stringify(json)} and ${headers['x-vault-token']}`;
+      return { status: 400, json: { errors: [`cannot use ${quote}`, `cannot audit ${quote}`] } };
+    });
     const call = { ...CALL, method: 'POST', body: { role_id: 'r', secret_id: 'very-secret-id' } } as const;
     const error = await expectSnapshotError(
       connect(server.address).call(call, NEVER_ABORTED),

@@ -442,6 +442,12 @@ describe('a warning about a world-readable file', () => {
     expect(ignored).toEqual([]);
   });
 
+  it('covers a file in a directory that other users can enter, but not list', async () => {
+    const files = { 'own.json': { ...LOCAL, ...LOGIN }, 'own.env': 'VAULT_TOKEN=s.x\n' };
+    const { ignored } = await loadValid(files, { modes: { '.': 0o711, 'own.env': 0o644 } });
+    expect(ignored).toEqual([expect.stringContaining('all users on this host can read VAULT_TOKEN')]);
+  });
+
   it('also covers files with environment variables', async () => {
     const files = {
       'own.json': { ...LOCAL, ...LOGIN },

@@ -2,7 +2,7 @@
 // tests that access to a snapshot's secrets is written to the host's log.
 
 import { execFile } from 'node:child_process';
-import { readFile, writeFile } from 'node:fs/promises';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { userInfo } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
@@ -104,6 +104,8 @@ describe('shell', () => {
     terminal.type('exit\r');
     expect(await terminal.ended, terminal.screen).toBe(0);
     for (const key of node.keys) expect(terminal.raw).not.toContain(key);
+    // The commands in this shell can contain secrets.
+    expect(await readdir(fixture.directory)).not.toContain('.bash_history');
     await expectNothingLeft(fixture.state);
   });
 

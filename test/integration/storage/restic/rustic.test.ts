@@ -94,6 +94,12 @@ describe('an error of rustic', () => {
     await expect(put(storage, 'snapshot')).rejects.toThrow('Failed to read from reader');
   });
 
+  it('shows neither the password nor a configured variable, even if it is encoded for a URL', async () => {
+    const script = 'echo "[ERROR] rejected $RUSTIC_PASSWORD, $KEY and top%2Fsecret" >&2; exit 1';
+    const { storage } = await openScript(script, { environment: { KEY: 'top/secret' } });
+    await expect(keysOf(storage)).rejects.toThrow('rejected [secret], [secret] and [secret]');
+  });
+
   it('is noticed after many warnings', async () => {
     const warnings = "yes '[WARN] will retry' | head -n 5000";
     const { storage } = await openScript(`(${warnings}; echo '[ERROR] error listing keys') >&2; echo []`);

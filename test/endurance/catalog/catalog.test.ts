@@ -720,13 +720,14 @@ describe('credentials that cannot read', () => {
     expect([leader, standby].map(topicsOf)).toEqual([['unreadable'], ['unreadable']]);
   });
 
-  it('take no second snapshot in the interval in which another node becomes the leader', async () => {
+  it('let a new leader continue the schedule, even if a file is dated in the future', async () => {
     const { aws, leader, standby } = await createCluster();
     failReading(aws, DENIED, () => true);
     await runDaemons([leader], 0.5 * HOUR_MS);
+    addSnapshot(aws, new Date('2027-01-01T00:00:00Z'));
     standby.vault.leaderships = [LEADER];
     await runDaemons([standby], HOUR_MS);
-    expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00']);
+    expect(snapshotTimesIn(aws)).toEqual(['2026-03-01T12:00', '2026-03-01T13:00', '2027-01-01T00:00']);
   });
 
   it('name the permission that they lack, store no catalog, and report nothing once they have it', async () => {

@@ -28,11 +28,13 @@ import {
   storeDrill,
 } from '../../../src/storage/snapshots/results.ts';
 import { signStoredManifest, storeSnapshot } from '../../../src/storage/snapshots/store-snapshot.ts';
+import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
 import { EXAMPLE_MANIFEST } from '../../support/fixtures/manifest.ts';
 import { createKeyPair } from '../../support/fixtures/signing-keys.ts';
 import { collectGarbage } from '../../support/helpers/garbage.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { openStorage } from '../../support/storage/open-storage.ts';
+import { RETRY } from '../../support/storage/operations.ts';
 
 const CLUSTER_ID = EXAMPLE_MANIFEST.cluster_id;
 /** The time and the author of each marker in these tests. */
@@ -326,6 +328,19 @@ describe('storeSnapshot', () => {
     if (path !== nameOf(1)) await writeTestFile(pathOf(nameOf(1)), 'snapshot 1');
     await expect(store(newSnapshot(1))).rejects.toMatchObject({ code: 'storage_exists' });
     expect(await readFile(pathOf(path))).toEqual(before);
+  });
+
+  it('does not take an existing file for its copy if it cannot read that file', async () => {
+    const storage = new MemoryStorage();
+    const key = `prod/${nameOf(1)}`;
+    storage.objects.set(key, { bytes: Buffer.from('other'), modifiedAt: new Date(0) });
+    const denied = new SnapshotError('storage_denied', 'permission denied');
+    for (const nth of [1, 2, 3, 4, 5]) storage.inject({ step: 'stat', nth, error: denied });
+    // After this failure, the first attempt might have stored the file that the second attempt runs into.
+    storage.inject({ step: 'commit' });
+    const copying = storeSnapshot({ ...folder, storage }, newSnapshot(1), RETRY, NEVER_ABORTED);
+    await expect(copying).rejects.toMatchObject({ code: 'storage_denied' });
+    expect([...storage.objects.keys()]).toEqual([key]);
   });
 
   it('stores the snapshot even if signing fails, then reports the error', async () => {

@@ -13,7 +13,20 @@ import type { RunRequest } from '../program/run-requests.ts';
 import { PASSWORD, type SftpServer } from '../servers/storage/file-servers.ts';
 import type { Interfere, Interference } from './fault-proxy.ts';
 
-const PACKET_TYPES = { init: 1, open: 3, close: 4, read: 5, write: 6, remove: 13, rename: 18, status: 101 };
+const PACKET_TYPES = {
+  init: 1,
+  version: 2,
+  open: 3,
+  close: 4,
+  read: 5,
+  write: 6,
+  remove: 13,
+  rename: 18,
+  status: 101,
+  extended: 200,
+};
+const SYNC_EXTENSION = 'fsync@openssh.com';
+const STATUS_FAILURE = 4;
 const TYPE_OFFSET = 4;
 const ID_OFFSET = 5;
 const BODY_OFFSET = 9;
@@ -23,6 +36,8 @@ const AMID_BYTES = 500_000;
 /** Works like `FaultProxy`, but for an SFTP server. The status of an error response is an SFTP status. */
 export class SftpFaultProxy {
   interfere: Interfere = () => undefined;
+  /** Whether the server offers OpenSSH's extension for syncing a file, and each sync fails. */
+  failsToSync = false;
   readonly #target: SftpServer;
   /** This key is both the proxy's host key and its login at the real server. */
   readonly #privateKey: Buffer;
@@ -119,6 +134,10 @@ export class SftpFaultProxy {
     for await (const packet of packetsOf(client)) {
       const parsed = parseRequest(packet);
       const { type, id, subject, position } = parsed;
+      if (this.failsToSync && type === PACKET_TYPES.extended && subject === SYNC_EXTENSION) {
+        client.write(statusPacket(id, STATUS_FAILURE));
+        continue;
+      }
       if (type === PACKET_TYPES.open) openPath = subject;
       const request = this.#classify(parsed, openPath);
       if (type === PACKET_TYPES.close) openPath = '';
@@ -147,7 +166,8 @@ export class SftpFaultProxy {
       if (request?.upload === 'commit') this.#isCommitted = request.step === 'commit';
       const interference = await this.interfere(request, 'after');
       if (interference !== undefined) return interference;
-      client.write(packet);
+      const isVersion = packet.readUInt8(TYPE_OFFSET) === PACKET_TYPES.version;
+      client.write(isVersion && this.failsToSync ? withSyncExtension(packet) : packet);
     }
     return 'cut';
   }
@@ -214,6 +234,18 @@ function parseRequest(packet: Buffer): RequestPacket {
   const isTransfer = type === PACKET_TYPES.read || type === PACKET_TYPES.write;
   const position = isTransfer ? Number(packet.readBigUInt64BE(end)) : 0;
   return { type, id, subject: packet.toString('utf8', start, end), position };
+}
+
+/** Adds the extension's name and version to the server's first packet, which ends with a list of those. */
+function withSyncExtension(versionPacket: Buffer): Buffer {
+  const fields = [SYNC_EXTENSION, '1'].map((text) => withLength(Buffer.from(text)));
+  return withLength(Buffer.concat([versionPacket.subarray(TYPE_OFFSET), ...fields]));
+}
+
+function withLength(bytes: Buffer): Buffer {
+  const length = Buffer.alloc(4);
+  length.writeUInt32BE(bytes.length);
+  return Buffer.concat([length, bytes]);
 }
 
 /** Returns a response with this status. Its message and its language, which follow the status, are empty. */

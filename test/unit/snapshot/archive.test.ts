@@ -299,6 +299,10 @@ const DAMAGED: Readonly<Record<string, readonly [archive: Buffer, message: strin
     CHECKSUM_MISMATCH,
   ],
   'has a new kind of record that is broken': [withState(record([0x22, 9, 7])), UNREADABLE],
+  'has a new kind of record, and ends inside a later one': [
+    withState(record(keyField('__DATABASE__:a')), state.body.subarray(0, -1)),
+    UNREADABLE,
+  ],
   'has a file twice': [
     withMembers(meta, meta, state, sums, sealed),
     'contains "meta.json" instead of state.bin',

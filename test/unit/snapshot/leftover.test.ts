@@ -23,7 +23,7 @@ it.each([
   ['a process that was running a day ago, whose PID might be reused', true, { pid: 200 }, YESTERDAY],
   ['a dead process on this host', true, { pid: 300 }, JUST_NOW],
   ['another host', false, { host: 'vault-1', pid: 300 }, JUST_NOW],
-  ['another host with the same PID', false, { host: 'vault-1' }, JUST_NOW],
+  ['another host with the same PID', false, { host: 'vault-1', startedMs: 4_000 }, JUST_NOW],
   ['another host, a day ago', true, { host: 'vault-1', pid: 300 }, YESTERDAY],
   ["a host whose name begins with this host's name", false, { host: 'vault-0-100', pid: 300 }, JUST_NOW],
   ['another host, dated in the future', false, { host: 'vault-1' }, new Date('2030-01-01T00:00:00Z')],

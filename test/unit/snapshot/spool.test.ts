@@ -4,6 +4,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { leftoverName, type Processes } from '../../../src/snapshot/leftover.ts';
 import { Spool, SpoolDirectory } from '../../../src/snapshot/spool.ts';
+import { diskError } from '../../support/fakes/disk-error.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 
 const OWNER = { host: 'vault-1', pid: 4711, startedMs: 1_000 };
@@ -61,6 +62,15 @@ describe('a spool', () => {
     const synced = spool.sync();
     await vi.advanceTimersByTimeAsync(3 * 80_000);
     await synced;
+  });
+
+  it('fails each sync after one has failed, because the system reports lost data only once', async () => {
+    const { spool, file } = await createSpool();
+    vi.spyOn(file, 'sync').mockRejectedValueOnce(diskError());
+    for (const chunk of ['lost', 'written']) {
+      await spool.append(Buffer.from(chunk));
+      await expect(spool.sync()).rejects.toMatchObject({ code: 'spool_failed' });
+    }
   });
 
   it('closes its file even if it cannot delete it', async () => {

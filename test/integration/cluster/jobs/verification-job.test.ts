@@ -30,6 +30,7 @@ import {
   runFor,
   snapshotNamesIn,
   startLoop,
+  taskOf,
 } from '../../../support/fixtures/cluster-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
@@ -431,6 +432,23 @@ describe('a snapshot that was replaced', () => {
     await stop();
     expect(statesIn(node)).toEqual(['damaged', 'verified']);
     expect(fixture.log.of('snapshot_damaged')).toHaveLength(1);
+  });
+
+  it('does not count as verified if its manifest was deleted after the listing', async () => {
+    const { aws, fixture, keys } = await createClusterWithTwoSnapshots();
+    const name = keys[1]!.slice('snaps/'.length);
+    aws.objects.set(keys[1]!, aws.objects.get(keys[0]!)!);
+    aws.objects.delete(`snaps/manifests/${name}.json`);
+
+    const errors: (string | undefined)[] = [];
+    const job = verificationJob(fixture.cluster, {
+      rule: AT_HALF_PAST_TWO,
+      reads: new Semaphore(1),
+      share: 0,
+    });
+    await job.run(taskOf(fixture.state, { report: (_, error) => errors.push(error?.message) }));
+    expect(errors).toEqual([`${name}: has lost its manifest`]);
+    expect(verifiedSnapshots(fixture)).toEqual([]);
   });
 
   it('is verified again if it is intact, even after a restart, and is read only once', async () => {

@@ -2,15 +2,27 @@
 
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { link, lstat, mkdir, readdir, readFile, stat, symlink, writeFile } from 'node:fs/promises';
+import {
+  type FileHandle,
+  link,
+  lstat,
+  mkdir,
+  open as openFile,
+  readdir,
+  readFile,
+  stat,
+  symlink,
+  writeFile,
+} from 'node:fs/promises';
 import { join } from 'node:path';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { keyPrefix, objectKey } from '../../../../src/base/object-key.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
 import { leftoverName } from '../../../../src/snapshot/leftover.ts';
 import type { GrowingFile } from '../../../../src/snapshot/receive.ts';
 import type { Storage } from '../../../../src/storage/storage.ts';
+import { diskError } from '../../../support/fakes/disk-error.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { openStorage } from '../../../support/storage/open-storage.ts';
 import { contentOf, KEY, keysOf, PREFIX, put } from '../../../support/storage/operations.ts';
@@ -76,6 +88,19 @@ describe('a local destination', () => {
       modeOf(join(base, `backups${path}`)),
     );
     expect(await Promise.all(modes)).toEqual(['755', '700', '700', '600']);
+  });
+
+  it('stores nothing if the data cannot be synced to the disk', async () => {
+    const path = await scratchDirectory();
+    await using handle = await openFile(path);
+    // All open files share this method. Directories can still be synced.
+    const sync = vi.spyOn(Object.getPrototypeOf(handle), 'sync');
+    onTestFinished(() => sync.mockRestore());
+    sync.mockImplementation(async function (this: FileHandle) {
+      if ((await this.stat()).isFile()) throw diskError();
+    });
+    await expect(put(open(path), 'snap')).rejects.toMatchObject({ code: 'storage_failed' });
+    expect(await readdir(join(path, 'snapshots'))).toEqual([]);
   });
 
   it('can be behind a symbolic link, but does not follow links inside', async () => {

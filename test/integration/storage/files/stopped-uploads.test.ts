@@ -1,13 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { SnapshotError } from '../../../../src/errors.ts';
 import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import { NatGateway } from '../../../support/proxies/nat-gateway.ts';
+import { SftpFaultProxy } from '../../../support/proxies/sftp-fault-proxy.ts';
 import { type SftpServer, startRclone } from '../../../support/servers/storage/file-servers.ts';
 import { sftpDestination } from '../../../support/storage/file-server-contract.ts';
-import { PREFIX, startHeldUpload } from '../../../support/storage/operations.ts';
+import { PREFIX, put, startHeldUpload } from '../../../support/storage/operations.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 
 const STOP_REASON = new SnapshotError('run_timeout', 'timed out');
@@ -45,6 +46,16 @@ describe('a stopped SFTP upload', () => {
     await vi.advanceTimersByTimeAsync(10_000);
     await expect(stored).rejects.toBe(STOP_REASON);
   });
+});
+
+it('stores nothing on an SFTP server that cannot sync the data to its disk', async () => {
+  const proxy = await SftpFaultProxy.start(server);
+  onTestFinished(() => proxy.stop());
+  proxy.failsToSync = true;
+  const path = `/${randomUUID()}`;
+  const storage = storageForTest({ kind: 'sftp', block: { ...proxy.settings, path } });
+  await expect(put(storage, 'snapshot')).rejects.toMatchObject({ code: 'storage_failed' });
+  expect(await readdir(join(server.files, path, PREFIX))).toEqual([]);
 });
 
 /** Starts an upload through a gateway, and waits until the server is writing the partial file. */

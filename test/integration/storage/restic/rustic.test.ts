@@ -5,6 +5,9 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
+import { objectKey } from '../../../../src/base/object-key.ts';
+import { tagsFor } from '../../../../src/storage/drivers/restic/snapshot-list.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { runInProcess } from '../../../support/program/in-process.ts';
 import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
@@ -76,6 +79,20 @@ describe('the configuration of rustic', () => {
     await keysOf(storage);
     expect(await read('variables')).not.toContain('theirs');
   });
+});
+
+it('deletes the plain alias, but not the encrypted one or a backup of another program', async () => {
+  const plain = objectKey('snapshots/latest.snap');
+  const snapshots = [
+    { id: 'aaaa', tags: tagsFor(plain, 8, 'first') },
+    { id: 'bbbb', tags: tagsFor(objectKey(`${plain}.age`), 8, 'second') },
+    { id: 'cccc', tags: [`key=${plain}`, 'size=8'] },
+  ].map((snapshot) => ({ ...snapshot, time: '2026-01-01T00:00:00Z' }));
+  const { storage, read } = await openScript(
+    `case "$*" in *forget*) echo "$@" >arguments;; *) echo '${JSON.stringify(snapshots)}';; esac`,
+  );
+  await storage.delete(plain, NEVER_ABORTED);
+  expect(await read('arguments')).toMatch(/forget aaaa\n$/);
 });
 
 describe('an error of rustic', () => {

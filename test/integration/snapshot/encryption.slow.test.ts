@@ -1,4 +1,4 @@
-// Tests our streaming implementation of age against the official test vectors and the age-encryption package.
+// Tests how snapshots are encrypted and decrypted as streams, also with age's official test vectors.
 
 import { inflateSync } from 'node:zlib';
 import {
@@ -73,6 +73,22 @@ describe('encryption', () => {
       decrypter.addIdentity(identity);
       expect(archive.equals(await decrypter.decrypt(written))).toBe(true);
     }
+  });
+
+  it('reads only a few chunks ahead of its reader, so that memory does not grow with the snapshot', async () => {
+    const chunk = Buffer.alloc(100_000);
+    let readBytes = 0;
+    async function* archive() {
+      for (; readBytes < 100 * chunk.length; readBytes += chunk.length) yield chunk;
+    }
+    let writtenBytes = 0;
+    const recipients = [await identityToRecipient(await generateX25519Identity())];
+    for await (const { length } of encrypt(archive(), recipients)) {
+      writtenBytes += length;
+      await new Promise(setImmediate);
+      expect(readBytes - writtenBytes).toBeLessThan(10 * chunk.length);
+    }
+    expect(writtenBytes).toBeGreaterThan(100 * chunk.length);
   });
 });
 

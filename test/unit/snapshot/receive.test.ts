@@ -1,21 +1,33 @@
 // `receive` downloads a snapshot into a temporary file, the *spool*, and verifies it on the way. Destinations
 // read from the spool during the download, but only get the last byte after the verification.
 
-import { open, readdir, readFile, stat } from 'node:fs/promises';
+import { type FileHandle, open, readdir, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { expect, it } from 'vitest';
+import { Decrypter, generateX25519Identity, identityToRecipient } from 'age-encryption';
+import { expect, it, onTestFinished } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { FORMATS } from '../../../src/configuration/keys/formats.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { type IncomingSnapshot, receive } from '../../../src/snapshot/receive.ts';
-import { SpoolDirectory } from '../../../src/snapshot/spool.ts';
+import { Spool, SpoolDirectory } from '../../../src/snapshot/spool.ts';
 import { openSecret } from '../../support/configuration/open-secret.ts';
 import { buildArchive } from '../../support/fixtures/archive.ts';
 import { isAlive } from '../../support/helpers/is-alive.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { until } from '../../support/helpers/wait.ts';
 
 const ARCHIVE = buildArchive({ padStateTo: 3_000_000 });
 const owner = { host: 'vault-0', pid: process.pid, startedMs: performance.timeOrigin };
+const IDENTITIES = [await generateX25519Identity(), await generateX25519Identity()];
+const RECIPIENTS = FORMATS.recipients.read(
+  await Promise.all(IDENTITIES.map(identityToRecipient)),
+  openSecret,
+);
+const INCOMING: IncomingSnapshot = {
+  name: 'one.snap',
+  open: async () => inChunks(ARCHIVE),
+  describe: async ({ entries }) => ({ manifest: { entries } as never, bytes: Buffer.from(`${entries}`) }),
+};
 
 /** Yields the archive in chunks. Then it awaits `end`, with which a test makes the stream fail or hang. */
 async function* inChunks(archive: Buffer, end = async (): Promise<void> => undefined) {
@@ -32,17 +44,21 @@ async function startReceiving(
 ) {
   const directory = spoolPath ?? (await scratchDirectory());
   const spools = new SpoolDirectory(async () => directory, { owner, isAlive, now: () => new Date() });
-  const snapshot = await receive(
-    {
-      name: 'one.snap',
-      open: async () => inChunks(ARCHIVE),
-      describe: async ({ entries }) => ({ manifest: { entries } as never, bytes: Buffer.from(`${entries}`) }),
-      ...changes,
-    },
-    spools,
-    signal,
-  );
+  const snapshot = await receive({ ...INCOMING, ...changes }, spools, signal);
   return { directory, snapshot };
+}
+
+/** Returns spools in a new directory. `addFault` changes the file that the destinations read. */
+async function spoolsWithFault(addFault: (file: FileHandle) => void): Promise<Pick<SpoolDirectory, 'open'>> {
+  const directory = await scratchDirectory();
+  return {
+    async open(kind = 'unnamed') {
+      const path = join(directory, kind);
+      const file = await open(path, 'wx+');
+      if (kind === 'named') addFault(file);
+      return new Spool(file, path);
+    },
+  };
 }
 
 /**
@@ -74,12 +90,9 @@ it('sends identical bytes and manifests to every destination', async () => {
   await snapshot.close();
 });
 
-it('encrypts the archive once for all destinations', async () => {
-  const { generateX25519Identity, identityToRecipient, Decrypter } = await import('age-encryption');
-  const identity = await generateX25519Identity();
-  const recipients = FORMATS.recipients.read(await identityToRecipient(identity), openSecret);
-  const { snapshot } = await startReceiving({
-    recipients,
+it('encrypts the archive once for all destinations, so that each of the keys opens it', async () => {
+  const { directory, snapshot } = await startReceiving({
+    recipients: RECIPIENTS,
     describe: async (_, stored) => ({ manifest: stored as never, bytes: Buffer.alloc(0) }),
   });
   const [first, second] = await Promise.all([
@@ -87,11 +100,53 @@ it('encrypts the archive once for all destinations', async () => {
     store(snapshot.read(NEVER_ABORTED)),
   ]);
   expect(first.bytes.equals(second.bytes)).toBe(true);
-  const decrypter = new Decrypter();
-  decrypter.addIdentity(identity);
-  expect(Buffer.from(await decrypter.decrypt(first.bytes)).equals(ARCHIVE)).toBe(true);
+  for (const identity of IDENTITIES) {
+    const decrypter = new Decrypter();
+    decrypter.addIdentity(identity);
+    expect(Buffer.from(await decrypter.decrypt(first.bytes)).equals(ARCHIVE)).toBe(true);
+  }
   expect(snapshot.name).toBe('one.snap.age');
   expect((await snapshot.manifest()).manifest).toMatchObject({ stored_bytes: first.bytes.length });
+  // Only the encrypted file has a name in the spool directory.
+  const files = await Promise.all((await readdir(directory)).map((name) => readFile(join(directory, name))));
+  expect(files.map((file) => file.equals(first.bytes))).toEqual([true]);
+  await snapshot.close();
+});
+
+it('downloads the whole archive while the encryption is stuck', async () => {
+  const diskResponds = Promise.withResolvers<void>();
+  const spools = await spoolsWithFault((file) => {
+    const write = file.write.bind(file);
+    file.write = (async (...args: Parameters<typeof write>) => {
+      await diskResponds.promise;
+      return await write(...args);
+    }) as typeof write;
+  });
+  // The archive is much larger than what the encryption reads ahead.
+  const archive = buildArchive({ entries: [{ key: 'zeros', value: Buffer.alloc(10_000_000) }], level: 0 });
+  let isDownloaded = false;
+  const open = async () =>
+    inChunks(archive, async () => {
+      isDownloaded = true;
+    });
+  const snapshot = await receive({ ...INCOMING, recipients: RECIPIENTS, open }, spools, NEVER_ABORTED);
+  onTestFinished(() => snapshot.close());
+
+  await until('the end of the download', async () => isDownloaded, 30_000);
+
+  diskResponds.resolve();
+  await expect(snapshot.verified).resolves.toMatchObject({ bytes: archive.length });
+});
+
+it.each([
+  ['an unencrypted', undefined],
+  ['an encrypted', RECIPIENTS],
+])('does not complete %s file that cannot be synced to the disk', async (_what, recipients) => {
+  const spools = await spoolsWithFault((file) => {
+    file.sync = () => Promise.reject(Object.assign(new Error('I/O error'), { code: 'EIO', errno: -5 }));
+  });
+  const snapshot = await receive({ ...INCOMING, recipients }, spools, NEVER_ABORTED);
+  await expect(snapshot.file?.complete(NEVER_ABORTED)).rejects.toMatchObject({ code: 'spool_failed' });
   await snapshot.close();
 });
 
@@ -144,6 +199,16 @@ it.each<[string, Partial<IncomingSnapshot>, string]>([
   await expect(file?.complete(NEVER_ABORTED)).rejects.toMatchObject({ code });
   await expect(snapshot.manifest()).rejects.toMatchObject({ code });
   await expect(snapshot.verified).rejects.toMatchObject({ code });
+  await snapshot.close();
+});
+
+it('never ends the stream of a damaged archive that is encrypted before it is verified', async () => {
+  // Zeros compress so well that the encryption has a thousandth of the verifier's work.
+  const entries = [{ key: 'zeros', value: Buffer.alloc(20_000_000) }];
+  const archive = buildArchive({ entries, sumsText: 'wrong' });
+  const { snapshot } = await startReceiving({ recipients: RECIPIENTS, open: async () => inChunks(archive) });
+  const { error } = await store(snapshot.read(NEVER_ABORTED));
+  expect(error).toMatchObject({ code: 'archive_corrupt' });
   await snapshot.close();
 });
 

@@ -27,7 +27,7 @@ import type { Snapshot } from '../select/read-snapshot.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { checkGuards, confirmRisks, type Guard, requirePermission } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';
-import { keepForAWeek, saveCurrentState } from './safety-snapshot.ts';
+import { chooseRecipients, keepForAWeek, saveCurrentState } from './safety-snapshot.ts';
 import {
   findCloneEvidence,
   inspectTarget,
@@ -370,11 +370,13 @@ async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> 
   return [{ message: 'restored, but no snapshot has the restored state yet', fix }, ...problems];
 }
 
-async function configureForRestoredCluster({ recovery, target }: RestoreJob): Promise<Recovery['loaded']> {
+async function configureForRestoredCluster(job: RestoreJob): Promise<Recovery['loaded']> {
+  const { recovery, snapshot, target } = job;
   const { loaded } = recovery;
+  const encrypt = chooseRecipients(loaded, snapshot);
   // Use the leader's URL instead of the configured URL. The configured node might be a standby, which takes
   // no snapshots.
-  const values = { ...loaded.values, addr: [target.server.address] };
+  const values = { ...loaded.values, encrypt, addr: [target.server.address] };
   // The restore has removed the operator's token if that token was newer than the snapshot. In that case, log
   // in with the credentials from the configuration, as the daemon does.
   if ((await checkOperatorToken(target)) !== 'valid') return { ...loaded, values };

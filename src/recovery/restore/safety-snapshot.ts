@@ -8,6 +8,7 @@ import { requireSpace } from '../../base/file-system.ts';
 import { joinKey } from '../../base/object-key.ts';
 import { systemClock } from '../../base/time/clock.ts';
 import { MINUTE_MS, WEEK_MS } from '../../base/units.ts';
+import type { Recipients } from '../../configuration/keys/recipients.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { recipientsOf } from '../../snapshot/encryption.ts';
 import {
@@ -68,6 +69,16 @@ export function keepForAWeek(sources: readonly string[]): KeepRequest {
 }
 
 /**
+ * Returns the public keys for the snapshots that a recovery takes itself. If `source`, the snapshot to restore,
+ * is encrypted, they are encrypted too, even if the configuration has no "encrypt" key.
+ */
+export function chooseRecipients({ values }: Recovery['loaded'], source: Snapshot): Recipients | undefined {
+  const { encrypt, identity } = values;
+  const isSourceEncrypted = Boolean(source.claim?.recipients.length);
+  return encrypt ?? (isSourceEncrypted && identity ? recipientsOf(identity) : undefined);
+}
+
+/**
  * Lets the daemon take the snapshot, so that the file is signed and belongs to the daemon's user. Returns
  * undefined if the daemon has taken no snapshot, or if its snapshot is unreadable or outdated.
  */
@@ -112,17 +123,14 @@ async function saveWithoutDaemon(
 ): Promise<SafetySnapshot> {
   const { token, cluster } = target;
   const { server, signal } = target.server;
-  const { encrypt, identity, stall_timeout: stallTimeoutMs } = loaded.values;
+  const { stall_timeout: stallTimeoutMs } = loaded.values;
   const destination = source.destination ?? destinations[0];
   if (destination === undefined) throw new SnapshotError('refused', 'no destination to store it');
 
   // If this host has no signing key, store the snapshot unsigned. It can still undo the change, because the
   // operator selects it by its name.
   const signatures = destination.signatures?.canSign ? destination.signatures : undefined;
-  // If the snapshot to restore is encrypted, encrypt the safety snapshot too, even if the configuration has
-  // no "encrypt" key.
-  const isSourceEncrypted = Boolean(source.claim?.recipients.length);
-  const recipients = encrypt ?? (isSourceEncrypted && identity ? recipientsOf(identity) : undefined);
+  const recipients = chooseRecipients(loaded, source);
   // The new snapshot must have at least the leader's current raft index. Without this check, a load balancer
   // could send the request to a standby, which might return an older state.
   const { appliedIndex: leastIndex } = await findLeader([server], systemClock, signal);

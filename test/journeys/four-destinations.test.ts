@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { expect, it } from 'vitest';
 import { SnapshotProxy } from '../support/fakes/vault/snapshot-proxy.ts';
+import { buildArchive } from '../support/fixtures/archive.ts';
 import { runCommand } from '../support/fixtures/cli-fixture.ts';
 import { createProgramFixture, sharedVault } from '../support/fixtures/program-fixture.ts';
 import { verifyArchiveBuffer } from '../support/fixtures/verify-archive-buffer.ts';
@@ -48,13 +49,24 @@ it('delivers the same verified snapshot to two directories and three stores', as
   for (const destination of remotes) expect(await unfinishedUploads(destination)).toEqual([]);
 });
 
+/** Returns a damaged archive whose many records take much longer to verify than to encrypt and upload. */
+function buildSlowArchive(): Buffer {
+  const value = Buffer.alloc(1_000);
+  const entries = Array.from({ length: 30_000 }, (_, index) => ({
+    key: `logical/${100_000 + index}`,
+    value,
+  }));
+  return buildArchive({ entries, sumsText: 'wrong', level: 1 });
+}
+
 it.each([
   'unencrypted',
   'encrypted',
 ])('never shows a damaged snapshot at any destination, not even for a moment: %s', async (kind) => {
   const vaultProxy = await SnapshotProxy.forTest(vault.address);
-  // Only the checksums at the end of the archive reveal this change, long after the uploads have started.
-  vaultProxy.fault = { kind: 'flip', bit: 6_400_003 };
+  // Only the checksums at the end of the archive reveal the damage, long after the uploads have started.
+  vaultProxy.fault =
+    kind === 'encrypted' ? { kind: 'replace', body: buildSlowArchive() } : { kind: 'flip', bit: 6_400_003 };
   const fixture = await createProgramFixture(vaultProxy.address, role);
   const remotes = await Promise.all(STORE_NAMES.map((name) => newDestination(name)));
   const completedUploads: string[] = [];

@@ -4,7 +4,7 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { MINUTE_MS } from '../../src/base/units.ts';
+import { HOUR_MS, MINUTE_MS } from '../../src/base/units.ts';
 import { FakeClock } from '../support/fakes/fake-clock.ts';
 import { MemoryStorage } from '../support/fakes/memory-storage.ts';
 import { createClusterFixture, destinationOf, startLoop } from '../support/fixtures/cluster-fixture.ts';
@@ -35,22 +35,38 @@ describe('the daemon', () => {
     onTestFinished(stop);
 
     // The loop and the renewal of the token wait for the clock.
-    await clock.advance(90 * MINUTE_MS, 2);
+    await passTime(clock, 90 * MINUTE_MS, 2);
 
     expect((await snapshots.request()).stored).toHaveLength(1);
-    expect(await tokensOfRole('single-use')).toMatchObject([{ last_renewal_time: expect.any(Number) }]);
+    expect(await tokensOfRole('single-use'), 'the token was not renewed').toMatchObject([
+      { last_renewal_time: expect.any(Number) },
+    ]);
   });
 
-  it('renews the token in token_path, uses a new one from there, and never revokes it', async () => {
+  it('renews the token in token_path whenever a third of its TTL is left', async () => {
+    const token = await createToken(vault, { ttl: '3h' });
+    const shortenLife = () => vault.write('auth/token/renew', { token, increment: '30m' });
+    const hoursLeft = async () => Math.round((await lookUp({ token })).ttl / 3600);
+    const clock = new FakeClock(new Date().toISOString());
+    // The client runs without the loop of a cluster, whose check of the credentials also renews the token.
+    const client = openVaultClient({ addr: vault.address, token_path: testSecret(token) }, { clock });
+
+    await shortenLife();
+    client.keepAlive();
+    await passTime(clock, MINUTE_MS, 1);
+    expect(await hoursLeft(), 'a token that was almost used up at the start was not renewed').toBe(3);
+
+    await shortenLife();
+    await passTime(clock, 2 * HOUR_MS, 1);
+    expect(await hoursLeft(), 'the token was not renewed in the background').toBe(3);
+  });
+
+  it('uses a new token from token_path, and never revokes it', async () => {
     const file = join(await scratchDirectory(), 'token');
-    // Less than a third of the token's TTL is left, so its renewal is due.
-    const firstToken = await createToken(vault, { ttl: '3h' });
-    await vault.write('auth/token/renew', { token: firstToken, increment: '30m' });
+    const firstToken = await createToken(vault);
     await writeFile(file, `${firstToken}\n`, { mode: 0o600 });
     const login = { role_id: undefined, secret_id: undefined, token_path: file };
     const daemon = await startIdleDaemon(vault.address, role, login);
-
-    await until('the renewal', async () => (await lookUp({ token: firstToken })).ttl > 2 * 3600);
     await requestSnapshot(daemon);
 
     const secondToken = await createToken(vault);
@@ -67,6 +83,19 @@ describe('the daemon', () => {
     expect(stderr).not.toContain(secondToken);
   });
 });
+
+/** Advances the clock. Without a limit, that would hang if the renewal were not among the sleepers. */
+async function passTime(clock: FakeClock, ms: number, sleeperCount: number): Promise<void> {
+  let hasPassed = false;
+  void clock.advance(ms, sleeperCount).then(() => {
+    hasPassed = true;
+  });
+  await until(
+    'the background renewal of the token, which does not seem to run',
+    async () => hasPassed,
+    30_000,
+  );
+}
 
 interface TokenDetails {
   /** The remaining time, in seconds. */

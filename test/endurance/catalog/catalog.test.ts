@@ -952,6 +952,8 @@ describe('files in an archive tier', () => {
 });
 
 describe('storing a catalog', () => {
+  const WRITE_FAILURE = new SnapshotError('storage_failed', 'failed without a reason');
+
   it('comes after the deletions if the destination is full', async () => {
     const { aws, leader, standby, clock } = await createCluster(keepLast(2));
     for (const hours of [4, 3, 2, 1]) addSnapshot(aws, new Date(+clock.now() - hours * HOUR_MS));
@@ -962,6 +964,22 @@ describe('storing a catalog', () => {
     await runDaemons([leader, standby], 0.5 * HOUR_MS);
     expect([snapshotNamesIn(aws).length, catalogsIn(aws).length]).toEqual([2, 1]);
     expect([leader, standby].map(topicsOf)).toEqual([[], []]);
+  });
+
+  it.each<[string, (storage: MemoryStorage) => void, number]>([
+    ['has no limit, like a bucket', () => undefined, 5],
+    ['fails to report its free space', (aws) => (aws.freeSpace = () => Promise.reject(WRITE_FAILURE)), 5],
+    ['has free space', (aws) => (aws.freeBytes = 1e9), 5],
+    ['has almost no free space', (aws) => (aws.freeBytes = 900_000), 2],
+  ])('only lets deletions go first if it fails for lack of space: a destination that %s', async (_what, prepare, count) => {
+    const { aws, leader, clock } = await createCluster(keepLast(2));
+    for (const hours of [4, 3, 2, 1]) addSnapshot(aws, new Date(+clock.now() - hours * HOUR_MS));
+    prepare(aws);
+    aws.step = async (step, key) => {
+      if (step === 'open' && key.includes('/catalog-')) throw WRITE_FAILURE;
+    };
+    await runDaemons([leader], 0.5 * HOUR_MS);
+    expect([snapshotNamesIn(aws).length, catalogsIn(aws).length]).toEqual([count, 0]);
   });
 
   it('can fail at a full destination without the leader reporting its own deletions as missing', async () => {

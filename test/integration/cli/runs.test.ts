@@ -182,6 +182,17 @@ it('only needs the secret key to read the contents of encrypted snapshots', asyn
 
   await fixture.configure({ identity: { file: key } });
   expect((await runJson(fixture, 'verify')).rows).toMatchObject([{ name, result: 'intact' }]);
+
+  // Even without the secret key, a single flipped bit is noticed.
+  await fixture.configure({ identity: undefined });
+  const path = join(fixture.folderOf('local'), name);
+  const stored = await readFile(path);
+  stored[stored.length - 1]! ^= 1;
+  await writeFile(path, stored);
+  expect(await runJson(fixture, 'verify')).toMatchObject({
+    code: 65,
+    problems: [{ code: 'storage_mismatch', message: expect.stringContaining('stored_sha256') }],
+  });
 });
 
 describe('check', () => {

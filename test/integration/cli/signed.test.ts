@@ -122,6 +122,19 @@ it.each([
   }
 });
 
+it('warns of an unsigned snapshot, whether you give its name or its path', async () => {
+  const { address: addr } = await startFakeLeader({
+    'sys/seal-status': ok({ ...SEAL_STATUS, initialized: false, sealed: true }),
+    'sys/health': ok({ initialized: false, sealed: true, standby: true, version: '1.21.0' }),
+  });
+  const fixture = await createCliFixture({ settings: { addr, signing_key: await createSigningKey() } });
+  await fixture.put(0);
+  for (const snapshot of [nameHoursAgo(0), join(fixture.folderOf('local'), nameHoursAgo(0))]) {
+    const { stderr } = await fixture.call(['bootstrap', '--dry-run', '--snapshot', snapshot]);
+    expect(stderr, snapshot).toContain('is not signed, so it might have been replaced');
+  }
+});
+
 describe('with an unsigned manifest and a seal that the archive hides', () => {
   async function expectRefusal(command: string, addr: string, VAULT_TOKEN: string, reason: string) {
     const fixture = await createCliFixture({ settings: { addr } });

@@ -355,6 +355,16 @@ describe('an email', () => {
     expect(log.events()).toEqual(['warn alert_failed']);
   });
 
+  it('is not sent with a password if the server offers no encryption', async () => {
+    const server = await MailServer.start('plain');
+    const email = { server: literalSecret(server.address), to: RECIPIENTS };
+    const { targets } = await createReceivers([settingsFor({ email })], new RecordingLog());
+    await expect(targets.at(-1)!.send(MESSAGE)).rejects.toMatchObject({
+      code: 'notify_failed',
+      message: expect.stringContaining('TLS not available'),
+    });
+  });
+
   it('does not reveal the password in an error if the login fails', async () => {
     const server = await MailServer.start();
     const urlWithWrongPassword = server.address.replace(/:[^:@]+@/, ':hunter2@');

@@ -35,7 +35,8 @@ export class MailServer {
     this.caFile = caFile;
   }
 
-  static async start(mode: 'tls' | 'starttls' = 'tls'): Promise<MailServer> {
+  /** In the mode `plain`, the server offers no encryption, and accepts the password anyway. */
+  static async start(mode: 'tls' | 'starttls' | 'plain' = 'tls'): Promise<MailServer> {
     const authority = await Authority.create(await scratchDirectory());
     const { certFile, keyFile } = await authority.issue('mail', { usage: 'server', names: ['IP:127.0.0.1'] });
     const [port] = await freePorts('127.0.0.1', 1);

@@ -1,12 +1,16 @@
+import { generateKeyPairSync } from 'node:crypto';
 import { globSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { fieldOf } from '../../../src/base/fields.ts';
+import type { FormatDefinition, FormatName } from '../../../src/configuration/keys/formats.ts';
 import {
   findUnknownVariables,
   listKeyVariables,
   selectSettingVariables,
 } from '../../../src/configuration/keys/variables.ts';
 import { applyVariables, mightContainSecret } from '../../../src/configuration/parse/apply-variables.ts';
+import { isValidValue } from '../../../src/configuration/parse/parse-block.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { loadValid, writeAndLoad } from '../../support/configuration/load-files.ts';
 import { ROOT } from '../../support/repository/root.ts';
@@ -123,7 +127,59 @@ describe('the name of a variable', () => {
   });
 });
 
+/** What an operator would write into a variable, for each format. */
+const VALID_TEXTS: Readonly<Record<FormatName, string>> = {
+  addresses: '["https://a:8200", "https://b:8200"]',
+  alias: 'latest.snap',
+  azureVersion: '2023-11-03',
+  canary: 'secret/canary',
+  certificate: '{"cert": "/cert.pem", "key": "/key.pem"}',
+  duration: '90s',
+  environment: '{"AWS_REGION": "eu-west-1"}',
+  flag: 'true',
+  folder: '2026',
+  frequency: '0 3 * * *',
+  keyFile: '/key.pem',
+  listen: ':9217',
+  mount: 'approle',
+  name: '2026',
+  path: '/file',
+  paths: '/file',
+  publicKeys: generateKeyPairSync('ed25519')
+    .publicKey.export({ type: 'spki', format: 'der' })
+    .toString('base64'),
+  recipients: '{"file": "/recipients"}',
+  references: '{"file": "/shares"}',
+  repository: '/repository',
+  retain: '72',
+  secret: '12345',
+  server: '/usr/bin/vault',
+  servers: 'kms.example.com:443',
+  text: '2026',
+  texts: '2026',
+  timezone: 'UTC',
+  url: 'https://storage.example.com',
+  webhooks: 'https://chat.example.com/hook',
+};
+
+function validTextOf(format: FormatDefinition): string | undefined {
+  if (typeof format === 'string') return VALID_TEXTS[format];
+  if (!('type' in format)) return format[0];
+  return 'arn' in format.entries ? '{"arn": "arn:aws:iam::123456789012:role/snapshots"}' : '{}';
+}
+
 describe('the environment', () => {
+  it('can give every key a value that passes its validation', () => {
+    const broken = VARIABLES.filter(({ name, path, definition }) => {
+      if (!definition) return false;
+      const variables = { [name]: validTextOf(definition.format) };
+      const [entry] = applyVariables([], { file: 'environment', variables }, DRIVERS);
+      const value = path.slice(1).reduce((group, key) => fieldOf(group, key), entry?.value);
+      return value === undefined || !isValidValue(definition, value);
+    });
+    expect(broken.map(({ name }) => name)).toEqual([]);
+  });
+
   it('sets every key with its variable', () => {
     for (const { name, path } of VARIABLES) {
       const [entry] = applyVariables([], { file: 'environment', variables: { [name]: 'x' } }, DRIVERS);

@@ -1,5 +1,6 @@
 // Tired operators mix up clusters, files and terminals. None of these mistakes may change the cluster.
 
+import { randomBytes } from 'node:crypto';
 import { copyFile, readFile, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
@@ -11,6 +12,7 @@ import {
   type RecoveryFixture,
   secretOf,
 } from '../../../support/fixtures/recovery-fixture.ts';
+import { ForgedArchive } from '../../../support/recovery/forged-archive.ts';
 import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
@@ -238,6 +240,25 @@ it('changes nothing if an operator confirms that a file from another cluster is 
     { message: expect.stringContaining('was not sealed with the keys of') },
   ]);
   expect(await secretOf(nodes[0]!)).toBe('production');
+});
+
+it('changes nothing if the typed keys do not open a forged archive with the ID of this cluster', async () => {
+  const production = await prepareCluster(nodes[0]!);
+  const { node, fixture, name } = production;
+  // The forger has copied the encrypted cluster ID, which is all that can be compared without keys.
+  const archive = await ForgedArchive.from(production.file, node);
+  archive.setUnsealKey(randomBytes(32));
+  const file = await writeArchive(production, 'forged.snap', archive.build());
+  const args = ['restore', '--json', '--config', fixture.config, '--confirm', name, '--snapshot', file];
+  const answers = [...node.keys];
+  const output = await fixture.call([...args, '--keys', '-'], {}, async (prompt) =>
+    prompt.includes('[y/N]') ? 'y' : (answers.shift() ?? ''),
+  );
+  expect(answers, output.stderr).toEqual([]);
+  expect(output.problems, output.stderr).toMatchObject([
+    { message: expect.stringContaining('was not sealed with the keys of') },
+  ]);
+  expect(await secretOf(node)).toBe('production');
 });
 
 it.each([

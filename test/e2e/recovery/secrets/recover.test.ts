@@ -395,6 +395,24 @@ describe('recover', () => {
     expect(await readSecret('copy')).toEqual(DB);
   });
 
+  it("only copies those secrets of a folder that the operator's token can read", async () => {
+    const fixture = await createRecoveryFixture(node);
+    for (const name of ['allowed', 'denied']) await put(`mixed/${name}`);
+    const snapshot = await fixture.take();
+    const rules = `
+      path "secret/*" { capabilities = ["create", "read", "update", "list"] }
+      path "secret/data/mixed/denied" { capabilities = ["deny"] }`;
+    const VAULT_TOKEN = await createToken(node, {}, rules, 'mixed');
+    const args = ['recover', 'secret/mixed/', '--to', 'secret/copies/', '--snapshot', snapshot, '--yes'];
+    const output = await fixture.call([...args, '--json', '--config', fixture.config], { VAULT_TOKEN });
+    expect(await readSecret('copies/denied')).toBeUndefined();
+    expect(await readSecret('copies/allowed'), JSON.stringify(output)).toEqual(DB);
+    expect(output).toMatchObject({
+      code: 77,
+      problems: [{ message: expect.stringContaining('your token has no permission to read it') }],
+    });
+  });
+
   it('shows no names in folders that the operator cannot list', async () => {
     const fixture = await createRecoveryFixture(node);
     for (const name of ['shared/db', 'shared/hidden/db', 'shared/hidden/below/db']) await put(name);

@@ -14,6 +14,7 @@ export type SnapshotFault =
   /** The body ends early, but as if it were complete. */
   | { readonly kind: 'short'; readonly at: number }
   | { readonly kind: 'flip'; readonly bit: number }
+  | { readonly kind: 'replace'; readonly body: Uint8Array }
   | { readonly kind: 'append'; readonly bytes: Uint8Array };
 
 /** A snapshot that is held back halfway. */
@@ -82,6 +83,7 @@ export class SnapshotProxy {
 function sendWithFault(body: Buffer, fault: SnapshotFault, outgoing: ServerResponse): void {
   if (fault.kind === 'none') outgoing.end(body);
   else if (fault.kind === 'short') outgoing.end(body.subarray(0, fault.at));
+  else if (fault.kind === 'replace') outgoing.end(fault.body);
   else if (fault.kind === 'append') outgoing.end(Buffer.concat([body, fault.bytes]));
   else if (fault.kind === 'flip') {
     const damaged = Buffer.from(body);

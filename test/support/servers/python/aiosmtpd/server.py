@@ -1,4 +1,4 @@
-"""A mail server that prints each message as a line of JSON. Arguments: port, certificate, key, "tls" or "starttls", user, password."""
+"""A mail server that prints each message as a line of JSON. Arguments: port, certificate, key, "tls", "starttls" or "plain", user, password."""
 
 import email
 import json
@@ -41,8 +41,8 @@ def authenticate(server, session, envelope, mechanism, data):
 
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 context.load_cert_chain(certificate, key)
-tls = {"ssl_context": context} if mode == "tls" else {"tls_context": context}
-login = {"authenticator": authenticate, "auth_required": True, "auth_require_tls": mode != "tls"}
+tls = {"tls": {"ssl_context": context}, "starttls": {"tls_context": context}, "plain": {}}[mode]
+login = {"authenticator": authenticate, "auth_required": True, "auth_require_tls": mode == "starttls"}
 Controller(Printing(), hostname="127.0.0.1", port=int(port), **tls, **login).start()
 print("{}", flush=True)
 threading.Event().wait()

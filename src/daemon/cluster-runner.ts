@@ -12,7 +12,7 @@ import { Loop, type LoopSetup, type RefreshListener, type StopSignals } from '..
 import { type ClusterHandle, openCluster } from '../cluster/open.ts';
 import type { StateDirectory } from '../cluster/state/ownership.ts';
 import { scheduleOf } from '../configuration/configuration.ts';
-import type { ClusterConfiguration } from '../configuration/load.ts';
+import { type ClusterConfiguration, isSameConfiguration } from '../configuration/load.ts';
 import { ignoreCodes, SnapshotError } from '../errors.ts';
 import type { KeepRequest, Manifest } from '../snapshot/manifest.ts';
 import type { DriverDefinition } from '../storage/contract.ts';
@@ -67,7 +67,7 @@ export class ClusterRunner {
    * the jobs that have failed.
    */
   reload(next: ClusterConfiguration<DriverDefinition>): void {
-    if (next.fingerprint !== this.configuration.fingerprint) {
+    if (!isSameConfiguration(this.configuration, next)) {
       const { close } = this.#active;
       this.#active = this.#open(next);
       const closing = this.loop.reconfigure(this.#active).then(close);

@@ -66,6 +66,7 @@ function createEmptyConfiguration({ host: { env } }: CommandContext): ClusterCon
     source: '',
     files: [],
     fingerprint: '',
+    fileVersions: '',
     cachedSecrets: [],
     revealEnvironment: () => env,
   };

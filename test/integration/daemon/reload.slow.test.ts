@@ -15,7 +15,7 @@ import { formatPublicKey } from '../../../src/snapshot/signature.ts';
 import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 import { EXAMPLE_FACTS } from '../../support/fakes/fake-vault.ts';
-import { WebReceiver } from '../../support/fakes/web-receiver.ts';
+import { respondWith, WebReceiver } from '../../support/fakes/web-receiver.ts';
 import {
   type CliFixture,
   createCliFixture,
@@ -24,6 +24,8 @@ import {
   startFakeLeader,
 } from '../../support/fixtures/cli-fixture.ts';
 import { ok } from '../../support/fixtures/vault-client-fixture.ts';
+import { Authority } from '../../support/helpers/certificates.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 
@@ -69,7 +71,7 @@ async function startReloadableDaemon(
     sendSighup();
     return untilLogged('event=config_reloaded');
   };
-  return { end, reload };
+  return { end, reload, untilLogged };
 }
 
 const KEY_PAIR = generateKeyPairSync('ed25519');
@@ -333,6 +335,36 @@ it('applies a changed ConfigMap without a signal, and keeps the old configuratio
     { code: 'config_invalid', message: expect.stringContaining('still using the old one') },
   ]);
   expect((await fixture.call(['snapshot', '--cluster', 'shop'])).code).toBe(0);
+});
+
+it('trusts the new contents of the CA file of a destination after a reload', async () => {
+  const directory = await scratchDirectory();
+  const [former, current] = [
+    await Authority.create(directory, 'old'),
+    await Authority.create(directory, 'new'),
+  ];
+  const bucket = await WebReceiver.start(
+    await current.issue('s3', { usage: 'server', names: ['IP:127.0.0.1'] }),
+  );
+  bucket.replies = [respondWith(403)];
+  const aws_storage = {
+    s3_bucket: 'snapshots',
+    s3_endpoint: bucket.address,
+    access_key_id: 'id',
+    secret_access_key: 'secret',
+    ca_cert: former.caFile,
+  };
+  const fixture = await createCliFixture({
+    settings: { addr: (await startFakeLeader()).address, aws_storage },
+  });
+  const daemon = await startReloadableDaemon(fixture);
+  await daemon.untilLogged('event=list_failed');
+  expect(bucket.received).toEqual([]);
+
+  await cp(current.caFile, former.caFile);
+  await daemon.reload();
+
+  await until('a request to the bucket', async () => bucket.received.length > 0);
 });
 
 it('takes a snapshot even if the signal arrives as soon as the daemon is ready', async () => {

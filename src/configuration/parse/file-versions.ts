@@ -1,0 +1,39 @@
+// A client can keep what it has read from a file, such as the CAs of a destination. So a reload has to notice
+// a changed file, even if all keys are the same. There is no list of such keys, which could miss a new one: every
+// absolute path in any value counts.
+
+import { stat } from 'node:fs/promises';
+import { isRecord } from '../../base/fields.ts';
+import { unlessFileSystemHangs } from '../../base/file-system.ts';
+import type { Environment } from '../../base/secret.ts';
+import type { Configuration } from '../configuration.ts';
+
+/** Matches the variables that name a file for a cloud's SDK, such as AWS_CA_BUNDLE. */
+const FILE_VARIABLE = /^(AWS|AZURE|GOOGLE)_\w*(BUNDLE|CREDENTIALS|FILE|PATH)$/;
+
+/** Returns a string that changes whenever a file that the configuration names is written, replaced or removed. */
+export async function readFileVersions(
+  { shown, values, destinations }: Configuration,
+  env: Environment,
+): Promise<string> {
+  const variables = Object.entries(env).flatMap(([name, value]) => (FILE_VARIABLE.test(name) ? [value] : []));
+  // Do not touch the directories for snapshots, because one on a dead NFS server would delay the others.
+  const directories = [
+    values.spool_path,
+    ...destinations.flatMap(({ kind, settings }) => kind.location(settings)),
+  ];
+  // `shown` has no secrets, which could begin with a slash, too.
+  const paths = [...new Set(findPaths([shown, variables]))].filter((path) => !directories.includes(path));
+  return (await Promise.all(paths.map(readVersion))).join();
+}
+
+function findPaths(value: unknown): readonly string[] {
+  if (typeof value === 'string') return value.startsWith('/') ? [value] : [];
+  return Array.isArray(value) || isRecord(value) ? Object.values(value).flatMap(findPaths) : [];
+}
+
+/** A directory has no version. Only `tls.ca_cert` can be one with files to read, and each request reads those. */
+async function readVersion(path: string): Promise<string> {
+  const stats = await unlessFileSystemHangs(path, () => stat(path)).catch(() => undefined);
+  return stats?.isFile() ? `${stats.ino} ${stats.size} ${stats.ctimeMs}` : '';
+}

@@ -6,6 +6,7 @@ import { type Advice, advise, cli, type ErrorCode, SnapshotError } from '../../e
 import { timeOfFile } from '../../snapshot/name.ts';
 import {
   isFromOtherCluster,
+  isInFuture,
   isVerifiedRegularSnapshot,
   lacksManifest,
   type StoredSnapshot,
@@ -37,6 +38,8 @@ export interface HoldContext extends PolicyContext {
   readonly skewMs?: number | undefined;
   /** Maps the name of each snapshot that another destination has lost to the name of that destination. */
   readonly missingAt?: ReadonlyMap<string, string>;
+  /** The name of the snapshot that this node has just stored, if retention runs because of it. */
+  readonly justStored?: string | undefined;
 }
 
 /** Holds the snapshots that might not be ours. Unlike with other holds, they do not count toward the policy. */
@@ -52,9 +55,7 @@ export function findExemptions(
     if (isFromOtherCluster(snapshot, clusterId)) return 'from another cluster';
     if (snapshot.state === 'suspicious') return 'suspicious';
     if (isShared && lacksManifest(snapshot)) return 'might be from another cluster';
-    // A snapshot can be dated up to an hour in the future, because the clocks of two nodes can differ. If this
-    // node's clock is off by more than an hour, retention is paused anyway.
-    return Date.parse(snapshot.taken_at) > now.getTime() + HOUR_MS ? 'dated in the future' : undefined;
+    return isInFuture(snapshot, now) ? 'dated in the future' : undefined;
   };
   // A snapshot that has lost its manifest counts as missing, but the catalog shows that it is ours.
   const missingNames = new Set(missing);
@@ -86,6 +87,7 @@ export function findHolds(
 ): readonly Hold[] {
   return [
     ...findPins(subject, context.now),
+    ...holdJustStored(counted, context),
     ...holdAroundBreaks(subject, counted, context),
     ...holdUntilReported(counted, context),
     ...holdUntilManifestArrives(counted, context),
@@ -110,6 +112,18 @@ export function findPins({ pins, losses }: Pick<Catalog, 'pins' | 'losses'>, now
     })),
     ...beforeDeletions.map((name) => ({ name, why: 'the last one before a mass deletion' })),
   ];
+}
+
+/**
+ * Holds the snapshot that was just stored, and any later one, such as that of an overlapping run. Otherwise, a
+ * snapshot from a clock that was a few minutes ahead would pass for the latest, and displace it.
+ */
+function holdJustStored(
+  latestFirst: readonly RankedSnapshot[],
+  { justStored }: HoldContext,
+): readonly Hold[] {
+  const index = latestFirst.findIndex(({ name }) => name === justStored);
+  return latestFirst.slice(0, index + 1).map(({ name }) => ({ name, why: 'just stored' }));
 }
 
 /**

@@ -36,7 +36,7 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
     async run(task) {
       const { state, signal } = task;
       await forEachDestination(cluster, task, async (destination, destinationState) => {
-        const { name, due_at, listed_at, needs_reclaim } = destinationState;
+        const { name, due_at, listed_at, needs_reclaim, latest_upload } = destinationState;
         // With a static name (`s3_static_snapshot_name`), each snapshot replaces the previous one, so there
         // is nothing to delete. With `write_only`, the daemon deletes nothing either.
         if (destination.staticName !== undefined || destination.isWriteOnly) return;
@@ -44,7 +44,8 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
         // it, because with `--once` there is no later run. A failed listing is reported anyway.
         if (!listed_at && !(await cluster.listings.get(name))) return;
         const log = cluster.log.child({ destination: name });
-        const running = runRetention(cluster, destination, state, { record: task.record }, signal);
+        const options = { record: task.record, justStored: latest_upload };
+        const running = runRetention(cluster, destination, state, options, signal);
         const { removed, error, pauseReason } = await running.catch((thrown: unknown) => {
           // The message keeps the Lucretius agent's wording, because users search their logs for it.
           const message = 'Error when retrieving existing snapshots for delete action.';
@@ -97,6 +98,8 @@ interface RetentionOptions {
   readonly record?: Task['record'];
   /** Whether an operator has confirmed that this node's `retain` replaces the recorded rule right away. */
   readonly isRetainConfirmed?: boolean;
+  /** The name of the snapshot that this node has just stored, which stays in any case. */
+  readonly justStored?: string | undefined;
 }
 
 /**
@@ -108,12 +111,12 @@ export async function runRetention(
   cluster: Cluster,
   destination: Destination,
   state: ClusterState,
-  { record, isRetainConfirmed = false }: RetentionOptions,
+  { record, ...options }: RetentionOptions,
   signal: AbortSignal,
 ): Promise<DeletionResult & { readonly pauseReason: SnapshotError | undefined }> {
   const { name } = destination.storage;
   const log = cluster.log.child({ destination: name });
-  const plan = createPlanner(cluster, destination, state, isRetainConfirmed, signal);
+  const plan = createPlanner(cluster, destination, state, options, signal);
   const planAndLog = async (view: ListedView, now: Date) => {
     if (view.readError && !record) throw view.readError;
     const update = await plan(view, now);
@@ -135,10 +138,10 @@ export async function planPrune(
   cluster: Cluster,
   destination: Destination,
   state: ClusterState,
-  { isRetainConfirmed = false }: RetentionOptions,
+  options: RetentionOptions,
   signal: AbortSignal,
 ): Promise<Update & { readonly view: ListedView }> {
-  const plan = createPlanner(cluster, destination, state, isRetainConfirmed, signal);
+  const plan = createPlanner(cluster, destination, state, options, signal);
   const now = cluster.clock.now();
   const context = {
     previous: viewOf(state, destination.storage.name),
@@ -154,7 +157,7 @@ function createPlanner(
   cluster: Cluster,
   destination: Destination,
   { vault, destinations }: ClusterState,
-  isRetainConfirmed: boolean,
+  { isRetainConfirmed = false, justStored }: RetentionOptions,
   signal: AbortSignal,
 ) {
   const { name } = destination.storage;
@@ -171,6 +174,7 @@ function createPlanner(
       node: cluster.node,
       destination: name,
       isRetainConfirmed,
+      justStored,
       hasStaticName: destination.staticName !== undefined,
       everyMs: intervalMs(destination.rule, now),
       hasInvalidFrequency: destination.hasInvalidFrequency,

@@ -98,6 +98,8 @@ const DestinationStateSchema = v.object({
    * listing.
    */
   is_outdated: v.optional(v.boolean()),
+  /** When this process last tested the credentials of a destination with `write_only`. */
+  login_tested_at: v.optional(DateString),
   /** Since when this process has been able to list the destination without interruption. */
   reachable_since: v.optional(DateString),
   /** When this node last noticed a change of its own `retain`. */
@@ -108,6 +110,8 @@ const DestinationStateSchema = v.object({
   has_more: v.optional(v.boolean()),
   /** The latest good snapshot, from which the schedule continues. */
   last: v.optional(LastSnapshotSchema),
+  /** The name of the snapshot that this node has stored last. If a clock was wrong, others can have a later time. */
+  latest_upload: v.optional(v.string()),
   /** No snapshot is due before this time, so that a changed schedule does not apply to the past. */
   scheduled_from: v.optional(DateString),
   /** When the next snapshot is due. */

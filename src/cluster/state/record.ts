@@ -33,6 +33,7 @@ export function withUpload(destination: DestinationState, snapshot: StoredSnapsh
     // grow forever.
     snapshots: [{ ...snapshot, is_own_upload: true as const }, ...otherSnapshots].slice(0, MAX_SNAPSHOTS),
     last: { ...snapshot, from, counts_as_own: true },
+    latest_upload: name,
     replaced_at: isLatestLost({ ...destination, snapshots: otherSnapshots }, new Date(from))
       ? from
       : destination.replaced_at,
@@ -158,7 +159,14 @@ export function withoutListing(destination: DestinationState): DestinationState 
   const snapshots = rest.snapshots.filter(
     ({ is_own_upload, state }) => is_own_upload && state === 'verified',
   );
-  return { ...rest, snapshots, missing: [], missing_since: undefined, moved_from: undefined };
+  return {
+    ...rest,
+    is_outdated: false,
+    snapshots,
+    missing: [],
+    missing_since: undefined,
+    moved_from: undefined,
+  };
 }
 
 /**

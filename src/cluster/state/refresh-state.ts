@@ -1,6 +1,6 @@
 import { bestEffort, unlessAborted, withTimeout } from '../../base/async/timeout.ts';
 import type { Log } from '../../base/log.ts';
-import { MINUTE_MS } from '../../base/units.ts';
+import { DAY_MS, MINUTE_MS } from '../../base/units.ts';
 import { readView } from '../../catalog/read/read-view.ts';
 import { EMPTY_VIEW } from '../../catalog/view.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../errors.ts';
@@ -34,6 +34,8 @@ import { applyListing, withoutFutureTimes, withoutListing } from './record.ts';
 const MAX_LISTING_AGE_MS = 15 * MINUTE_MS;
 /** A standby lists shared destinations more often, because nothing else tests its credentials. */
 const MAX_STANDBY_LISTING_AGE_MS = 5 * MINUTE_MS;
+/** Long, because each test of write-only credentials is a denied request in the destination's audit log. */
+const LOGIN_TEST_INTERVAL_MS = DAY_MS;
 /** Short, because a snapshot that is due waits for the refresh. */
 const CREDENTIALS_TIMEOUT_MS = 5_000;
 
@@ -202,7 +204,8 @@ async function refreshDestination(
   const now = cluster.clock.now();
   if (existing && isListingFresh(existing, state, now)) return existing;
   const nowTime = now.toISOString();
-  const listing = await waitForListing(cluster, destination, state, signal);
+  const testsLogin = isLoginTestDue(existing, state, now);
+  const listing = await waitForListing(cluster, destination, state, { testsLogin }, signal);
   const previous: DestinationState = {
     ...(existing ?? { ...EMPTY_VIEW, since: nowTime, due_at: nowTime, overdue_at: nowTime }),
     name,
@@ -212,7 +215,8 @@ async function refreshDestination(
     is_per_node: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
   };
   if (listing === undefined) return previous;
-  if (listing === 'write-only') return withoutListing(previous);
+  if (listing === 'write-only')
+    return { ...withoutListing(previous), ...(testsLogin && { login_tested_at: nowTime }) };
   if (listing instanceof SnapshotError) {
     const error = state.role === 'watcher' ? listing : suggestWriteOnly(listing);
     return applyListingError(previous, error, cluster.log, now);
@@ -263,6 +267,7 @@ async function waitForListing(
   cluster: Cluster,
   destination: Destination,
   state: ClusterState,
+  { testsLogin }: { readonly testsLogin: boolean },
   signal: AbortSignal,
 ): Promise<ListingResult | undefined> {
   const { listings, listingRange, id = state.vault.id, clock } = cluster;
@@ -270,7 +275,8 @@ async function waitForListing(
   const list = async (): Promise<ListingResult> => {
     // A watcher is useless without a listing, so it ignores `write_only`.
     if (destination.isWriteOnly && state.role !== 'watcher') {
-      await ignoreCodes(testLogin(destination, signal), 'storage_denied');
+      if (testsLogin) await ignoreCodes(testLogin(destination, signal), 'storage_denied');
+      else await destination.storage.open(signal);
       return 'write-only';
     }
     const now = clock.now();
@@ -288,6 +294,18 @@ async function waitForListing(
   const result = await ignoreCodes(withTimeout(signal, waitMs, timeoutError, wait), 'run_timeout');
   if (result) listings.delete(name);
   return result;
+}
+
+/** The leader needs no test of its write-only credentials, because its uploads show whether they work. */
+function isLoginTestDue(
+  destination: DestinationState | undefined,
+  { role }: ClusterState,
+  now: Date,
+): boolean {
+  if (role === 'leader') return false;
+  const { login_tested_at, is_outdated, failure } = destination ?? {};
+  if (!login_tested_at || is_outdated || failure) return true;
+  return now.getTime() - Date.parse(login_tested_at) >= LOGIN_TEST_INTERVAL_MS;
 }
 
 /** Begins a listing, because even its denial shows that the destination has accepted the credentials. */

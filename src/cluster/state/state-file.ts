@@ -106,13 +106,15 @@ function toSavedState(fullState: ClusterState) {
   return {
     ...state,
     vault: savedVault,
-    destinations: destinations.map(({ reachable_since, verifications, listed_at, ...destination }) => ({
-      ...destination,
-      // Save a constant instead of the real time. The next process only needs to know that a listing has ever
-      // succeeded, because it lists the destination again in any case.
-      ...(listed_at && { listed_at: toTime(0) }),
-      snapshots: destination.snapshots.slice(0, MAX_SAVED_SNAPSHOTS),
-    })),
+    destinations: destinations.map(
+      ({ reachable_since, verifications, listed_at, login_tested_at, ...destination }) => ({
+        ...destination,
+        // Save a constant instead of the real time. The next process only needs to know that a listing has ever
+        // succeeded, because it lists the destination again in any case.
+        ...(listed_at && { listed_at: toTime(0) }),
+        snapshots: destination.snapshots.slice(0, MAX_SAVED_SNAPSHOTS),
+      }),
+    ),
   };
 }
 

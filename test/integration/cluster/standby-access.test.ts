@@ -2,7 +2,7 @@
 // so that invalid credentials are noticed before it becomes the leader.
 
 import { expect, it } from 'vitest';
-import { MINUTE_MS } from '../../../src/base/units.ts';
+import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { SavedFile } from '../../../src/cluster/state/saved-file.ts';
 import { openStateFile } from '../../../src/cluster/state/state-file.ts';
 import { SnapshotError } from '../../../src/errors.ts';
@@ -41,7 +41,7 @@ async function createStandby(isWriteOnly = false, kind = 'aws') {
   const failRequestsWith = (error: Error) => {
     aws.step = () => Promise.reject(error);
   };
-  return { fixture, failRequestsWith };
+  return { fixture, aws, failRequestsWith };
 }
 
 /** Returns the problems for which this node sends an alert. */
@@ -82,6 +82,20 @@ it.each([
   failRequestsWith(Object.assign(new Error('forbidden'), { name, statusCode: 403 }));
   await runFor(fixture, MINUTE_MS);
   expect(alertsOf(fixture)).toHaveLength(count);
+});
+
+it('tests credentials with "write_only" at the start, after a reload, and once a day', async () => {
+  const { fixture, aws } = await createStandby(true);
+  const countListings = () => aws.steps.filter((step) => step.startsWith('list')).length;
+  const { loop, stop } = startLoop(fixture);
+  await fixture.clock.advance(2 * HOUR_MS);
+  expect(countListings()).toBe(1);
+  loop.retryNow([]);
+  await fixture.clock.advance(23 * HOUR_MS);
+  expect(countListings()).toBe(2);
+  await fixture.clock.advance(2 * HOUR_MS);
+  expect(countListings()).toBe(3);
+  await stop();
 });
 
 it('leaves the alert about an outage of the bucket to the leader', async () => {

@@ -278,6 +278,12 @@ describe('a verified snapshot', () => {
       deleted: ['2026-01-02'],
     },
     {
+      what: 'outlasts one dated six minutes ahead',
+      snapshots: [snapshotAt('2027-06-01T00:06:00Z'), snapshotAt('2026-01-03'), snapshotAt('2026-01-02')],
+      policy: { last: 1 },
+      deleted: ['2026-01-02'],
+    },
+    {
       what: 'is not replaced by unsigned ones, which are kept, too',
       snapshots: [
         ...['2026-01-01', '2026-01-06', '2026-01-07', '2026-01-08'].map(unsigned),

@@ -7,6 +7,7 @@ import { keyPrefix } from '../../../../src/base/object-key.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { Cluster, Destination } from '../../../../src/cluster/cluster.ts';
 import { planPrune, retentionJob } from '../../../../src/cluster/jobs/retention-job.ts';
+import { snapshotJob } from '../../../../src/cluster/jobs/snapshot-job.ts';
 import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
 import { findProblems } from '../../../../src/monitoring/problems/problems.ts';
@@ -498,4 +499,19 @@ it("deletes nothing if the clock is more than a year ahead of Vault's", async ()
   });
   expect(remainingDays(storage)).toHaveLength(9);
   expect(fixture.state.vault.id).toBe(CLUSTER_ID);
+});
+
+it.each([
+  3, 30,
+])('keeps the snapshot that was just taken, although another is dated %i minutes ahead', async (minutes) => {
+  const storage = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+  addSnapshot(storage, dayOf(1));
+  const fixture = await createCheckedCluster(storage, keepLast(1));
+  const clock: FakeClock = fixture.clock;
+  const ahead = addSnapshot(storage, new Date(clock.now().getTime() + minutes * MINUTE_MS));
+  const { loop, stop } = startLoopWithRetention(fixture);
+  await loop.request(snapshotJob(fixture.cluster), 'on request');
+  await clock.advance(MINUTE_MS);
+  await stop();
+  expect(remainingDays(storage)).toEqual([expect.stringContaining('raft_snapshot-18014400'), ahead]);
 });

@@ -32,6 +32,7 @@ import {
 } from '../../../support/fixtures/cluster-fixture.ts';
 import { exampleDrillRecord } from '../../../support/fixtures/manifest.ts';
 import { until } from '../../../support/helpers/wait.ts';
+import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 
 const SEALED = new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
 const DENIED = new SnapshotError('storage_denied', 'no such right');
@@ -378,6 +379,16 @@ describe('write-only credentials', () => {
     await runFor(fixture, 2 * HOUR_MS);
     expect(snapshotTimesIn(writeOnly).map((time) => time.slice(11))).toEqual(['12:00', '13:00', '14:00']);
     expect(problemsOf(fixture)).toEqual([]);
+    expect(writeOnly.steps.filter((step) => step.startsWith('list'))).toEqual([]);
+  });
+
+  it('show their location before the first upload', async () => {
+    const destination = destinationOf(
+      storageForTest({ kind: 'aws', block: { s3_bucket: 'snapshots', s3_region: 'eu-west-1' } }),
+      { isWriteOnly: true },
+    );
+    const { destinations } = await checkNow(await createClusterFixture([destination]));
+    expect(destinations).toMatchObject([{ location: 'https://snapshots.s3.eu-west-1.amazonaws.com/snaps' }]);
   });
 
   it('are a problem for a watcher', async () => {

@@ -96,8 +96,18 @@ const AUDIT_FAILURE = /core: post-unseal setup failed.*audit table|failed to aud
  */
 const MAX_API_SOCKET_PATH_BYTES = 105;
 
+export interface IsolatedServer {
+  /**
+   * Discards all further output on stdout, which until then can explain a failed start. Call this before the
+   * server gets any data or keys, because an audit device can print them there, and errors quote the output.
+   */
+  discardStdout(): void;
+  /** Kills the server. */
+  stop(): Promise<void>;
+}
+
 /**
- * Starts a server whose API is at `apiSocketPath(directory)`, and returns a function that kills it.
+ * Starts a server whose API is at `apiSocketPath(directory)`.
  * `onFailure` is called if the server exits by itself or can never become active.
  */
 export async function startIsolatedServer(
@@ -105,7 +115,7 @@ export async function startIsolatedServer(
   { text: stanzas, targets, variables }: ServerSettings,
   { directory, ownCommand }: Pick<IsolationOptions, 'directory' | 'ownCommand'>,
   onFailure: (reason: SnapshotError) => void,
-): Promise<() => Promise<void>> {
+): Promise<IsolatedServer> {
   if (Buffer.byteLength(apiSocketPath(directory)) > MAX_API_SOCKET_PATH_BYTES)
     throw new SnapshotError('config_invalid', `spool_path: ${dirname(directory)}: too long for a socket`, {
       advice: 'set "spool_path" to a shorter path',
@@ -148,15 +158,15 @@ export async function startIsolatedServer(
     const reason = spawnError?.message ?? findServerError(logTail, stanzas, variables);
     onFailure(explainNetworkFailure(logTail, targets, connectErrors) ?? explainFailure(logTail, reason));
   };
-  for (const stream of [child.stdout, child.stderr])
-    stream?.setEncoding('utf8').on('data', (output: string) => {
-      logTail = appendToLog(logTail, output);
-      // After these messages, the server keeps running, but is useless. So report the failure right away. OpenBao's
-      // "read-only post-unseal setup" is different: the server still becomes active if that fails.
-      if (AUDIT_FAILURE.test(output))
-        onFailure(new SnapshotError('audit_failed', 'isolated server: none of its audit devices works'));
-      else if (output.includes(SETUP_FAILURE)) reportFailure();
-    });
+  const readOutput = (output: string) => {
+    logTail = appendToLog(logTail, output);
+    // After these messages, the server keeps running, but is useless. So report the failure right away. OpenBao's
+    // "read-only post-unseal setup" is different: the server still becomes active if that fails.
+    if (AUDIT_FAILURE.test(output))
+      onFailure(new SnapshotError('audit_failed', 'isolated server: none of its audit devices works'));
+    else if (output.includes(SETUP_FAILURE)) reportFailure();
+  };
+  for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', readOutput);
   const closed = new Promise<void>((resolve) => {
     child.once('error', reportFailure).once('close', () => {
       reportFailure();
@@ -164,10 +174,14 @@ export async function startIsolatedServer(
     });
   });
 
-  return async () => {
-    isStopping = true;
-    child.kill('SIGKILL');
-    await closed;
+  return {
+    // The stream has to keep flowing, or the server would block once the pipe is full.
+    discardStdout: () => void child.stdout?.off('data', readOutput).resume(),
+    async stop() {
+      isStopping = true;
+      child.kill('SIGKILL');
+      await closed;
+    },
   };
 }
 

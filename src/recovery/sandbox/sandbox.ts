@@ -30,7 +30,7 @@ import type { Recovery } from '../recovery.ts';
 import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import type { Snapshot } from '../select/read-snapshot.ts';
-import { findBinary, readStanzas, startIsolatedServer } from './isolated-server.ts';
+import { findBinary, type IsolatedServer, readStanzas, startIsolatedServer } from './isolated-server.ts';
 import {
   apiSocketPath,
   credentialSocketPath,
@@ -193,7 +193,7 @@ async function withOwnServer<Result>(
   );
 
   let stopCredentialService: (() => void) | undefined;
-  let stopServer: (() => Promise<void>) | undefined;
+  let isolated: IsolatedServer | undefined;
   try {
     stopCredentialService = await startCredentialService(
       identities,
@@ -202,7 +202,7 @@ async function withOwnServer<Result>(
       (error) => print(error.message),
     );
     const variables = { ...stanzas.variables, ...credentialVariables(identities) };
-    stopServer = await startIsolatedServer(
+    isolated = await startIsolatedServer(
       binary,
       { ...stanzas, text: `${extraConfig}\n${stanzas.text}`, variables },
       { directory, ownCommand: host.command },
@@ -213,6 +213,7 @@ async function withOwnServer<Result>(
       ? 'check that the KMS in "drill.seal_file" responds to this host, because the server waits for it'
       : 'check that this host has enough memory';
     await progress.track('starting an isolated server', () => awaitEmptyServer(server, advice));
+    isolated.discardStdout();
     return await work({ server, directory, binary });
   } catch (error) {
     // The caught error might only be a symptom. Throw the underlying cause instead, if there is any: the
@@ -224,7 +225,7 @@ async function withOwnServer<Result>(
   } finally {
     stopWatching();
     releaseDirectory();
-    await stopServer?.();
+    await isolated?.stop();
     stopCredentialService?.();
     connection.close();
     await progress

@@ -11,6 +11,7 @@ it('makes an isolated server the first process that the kernel kills for lack of
   const options = { directory: await scratchDirectory(), ownCommand: ['true'] };
   await mkdir(join(options.directory, 'data'));
   const exit = Promise.withResolvers<SnapshotError>();
-  onTestFinished(await startIsolatedServer(binary, { text: '', targets: [] }, options, exit.resolve));
+  const { stop } = await startIsolatedServer(binary, { text: '', targets: [] }, options, exit.resolve);
+  onTestFinished(stop);
   expect(await exit.promise).toMatchObject({ message: 'isolated server: 1000' });
 });

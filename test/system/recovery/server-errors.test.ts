@@ -30,7 +30,8 @@ async function waitForFailure(binary: string, text: string): Promise<SnapshotErr
   const options = { directory: await scratchDirectory(), ownCommand: ['true'] };
   await mkdir(join(options.directory, 'data'));
   const failure = Promise.withResolvers<SnapshotError>();
-  onTestFinished(await startIsolatedServer(binary, { text, targets: [] }, options, failure.resolve));
+  const { stop } = await startIsolatedServer(binary, { text, targets: [] }, options, failure.resolve);
+  onTestFinished(stop);
   return await failure.promise;
 }
 

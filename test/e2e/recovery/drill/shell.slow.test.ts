@@ -12,10 +12,13 @@ import {
   expectNothingLeft,
   isolatedServersIn,
 } from '../../../support/fixtures/recovery-fixture.ts';
+import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { until } from '../../../support/helpers/wait.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
+import { TESTED_PROGRAM } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
+import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
 describe('shell', () => {
@@ -146,5 +149,30 @@ describe('shell', () => {
     last.type(`kill -9 $(pgrep --newest -f 'server -config=${fixture.state}')\r`);
     expect(await last.ended).toBe(1);
     expect(last.screen).toContain('the server was killed, probably for lack of memory');
+  });
+
+  it('does not quote a raw audit log on stdout if the server is killed', async () => {
+    const options = { file_path: 'stdout', log_raw: 'true' };
+    const isOpenBao = TESTED_PROGRAM === 'bao';
+    const stanza = 'audit "file" "raw" {\n options {\n file_path = "stdout"\n log_raw = "true"\n }\n}';
+    const source = await vaultForTest({ extraConfig: isOpenBao ? stanza : '' });
+    if (!isOpenBao) await source.write('sys/audit/raw', { type: 'file', options });
+    await source.write('sys/mounts/app', { type: 'kv' });
+    await source.write('app/db', { password: 'open-sesame' });
+    const sealFile = join(await scratchDirectory(), 'audit.hcl');
+    await writeFile(sealFile, isOpenBao ? stanza : '', { mode: 0o600 });
+    const fixture = await createRecoveryFixture(source, {
+      drill: { seal_file: sealFile },
+    });
+    await fixture.take();
+    const env = { PATH: `${dirname(process.execPath)}:/usr/bin:/bin`, HOME: fixture.directory };
+    const terminal = new Terminal([...BUNDLE_COMMAND, 'shell', '--config', fixture.config], env);
+    await terminal.until('to clean up');
+
+    terminal.type(`vault read app/db >/dev/null && kill -9 $(pgrep -f 'server -config=${fixture.state}')\r`);
+
+    expect(await terminal.ended).toBe(1);
+    expect(terminal.screen).toContain('isolated server: ');
+    expect(terminal.screen).not.toMatch(/open-sesame|client_token/);
   });
 });

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { unlessAborted } from '../../base/async/timeout.ts';
 import { Secret, type SecretSource } from '../../base/secret.ts';
 import { fileSecret } from '../../configuration/local-secrets.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, toExpectedError } from '../../errors.ts';
 import { decodeUnsealKey } from '../../snapshot/barrier/barrier.ts';
 import { type EmergencyKit, parseKit, type UnsealKeys } from '../../snapshot/barrier/emergency-kit.ts';
 import type { CommandContext } from '../context.ts';
@@ -15,6 +15,8 @@ interface KeyInput {
   readonly unseal: UnsealKeys;
   /** How many sets of keys still have to be typed. Each `--keys -` stands for one set. */
   readonly keySetsToType: number;
+  /** Why the keys in "recovery.shares" are unusable, if they are. */
+  readonly sharesError?: SnapshotError;
 }
 
 /**
@@ -49,7 +51,12 @@ export async function readKeys(
 
   // An emergency kit only works together with the recovery keys. So if `--keys` has only provided a kit,
   // still read the configured keys, or else ask for keys.
-  if (keys.length === 0) for (const share of configuredShares) await unlessAborted(addKeysFrom(share), stop);
+  try {
+    if (keys.length === 0)
+      for (const share of configuredShares) await unlessAborted(addKeysFrom(share), stop);
+  } catch (thrown) {
+    return { unseal: { keys: [], kits }, keySetsToType: 0, sharesError: toExpectedError(thrown, stop) };
+  }
   const wantsKeys = whenKeysAreMissing === 'ask' || kits.length > 0;
   const mustAsk = keys.length === 0 && wantsKeys && host.isStdinTerminal;
   return { unseal: { keys, kits }, keySetsToType: mustAsk ? 1 : 0 };

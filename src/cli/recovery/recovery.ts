@@ -15,6 +15,7 @@ import { openDestinations } from '../../cluster/open.ts';
 import { readSavedMemories, type SavedMemories } from '../../cluster/state/saved-memories.ts';
 import { type ClusterConfiguration, findWorldReadableSecrets } from '../../configuration/load.ts';
 import { findStateDirectory } from '../../configuration/state-directory.ts';
+import type { SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import { processesOf } from '../../snapshot/leftover.ts';
 import { SpoolDirectory } from '../../snapshot/spool.ts';
@@ -29,12 +30,17 @@ import { askForKeys } from './key-prompt.ts';
 import { confirm } from './prompts.ts';
 import { readKeys, type WhenKeysAreMissing } from './read-keys.ts';
 
-/** Opens the destinations, reads the keys and emergency kits that are in files, and runs `recover`. */
+/**
+ * Opens the destinations, reads the keys and emergency kits that are in files, and runs `recover`. If the keys
+ * in the configuration are unusable, it runs `onSharesError` instead, or else rejects.
+ */
 export async function withRecovery<Result>(
   loaded: ClusterConfiguration<DriverDefinition>,
   context: CommandContext,
   whenKeysAreMissing: WhenKeysAreMissing,
   recover: (recovery: Recovery) => Promise<Result>,
+  onSharesError: (recovery: Recovery, error: SnapshotError) => Promise<Result> = (_, error) =>
+    Promise.reject(error),
 ): Promise<Result> {
   const { flags, host } = context;
   const { values } = loaded;
@@ -46,10 +52,14 @@ export async function withRecovery<Result>(
   const destinations = openDestinations({ ...loaded, destinations: selected }, host);
   const deleted = openDestinations({ ...loaded, destinations: versioned }, host, { isDeleted: true });
   try {
-    const { unseal, keySetsToType } = await readKeys(context, whenKeysAreMissing, values.recovery.shares);
+    const { unseal, keySetsToType, sharesError } = await readKeys(
+      context,
+      whenKeysAreMissing,
+      values.recovery.shares,
+    );
     const ask: Recovery['askForKeys'] = (known, snapshots) =>
       askForKeys(known, snapshots, keySetsToType, context);
-    return await recover({
+    const recovery: Recovery = {
       loaded,
       destinations,
       deleted,
@@ -64,7 +74,8 @@ export async function withRecovery<Result>(
       unseal,
       askForKeys: keySetsToType > 0 ? ask : undefined,
       confirm: host.isStdinTerminal && !flags.yes ? (question) => confirm(question, context) : undefined,
-    });
+    };
+    return await (sharesError ? onSharesError(recovery, sharesError) : recover(recovery));
   } finally {
     for (const { storage } of [...destinations, ...deleted]) storage.close();
   }

@@ -96,6 +96,17 @@ export async function drillCluster(
   return reports;
 }
 
+/** Records a drill that could not even begin. Without a record, a scheduled drill would fail without an alert. */
+export async function recordFailedStart(
+  recovery: Recovery,
+  options: DrillOptions,
+  error: SnapshotError,
+): Promise<DrillReport> {
+  const progress = new DrillProgress();
+  progress.problems.push(toNote('drill', error));
+  return await recordDrill({ ...recovery, binary: options.rehearse }, options, progress);
+}
+
 /**
  * Checks the snapshot and the isolated server before anyone types a key. If either is unusable, this records
  * a failed drill and returns its report. The real drill downloads the snapshot again, so that it can measure

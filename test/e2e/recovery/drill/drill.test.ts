@@ -132,3 +132,18 @@ it('refuses an external server if only Vault nodes are unreachable, because they
     expect((await emptyServer.request('GET', 'sys/seal-status')).json.initialized).toBe(false);
   }
 });
+
+it('causes an alert if it cannot read "recovery.shares"', async () => {
+  const recovery = { shares: [{ file: '/nonexistent/share' }] };
+  const fixture = await createRecoveryFixture(await vaultForTest(), { recovery });
+  await fixture.take();
+
+  const output = await fixture.call(['drill', '--scheduled', '--json', '--config', fixture.config]);
+
+  const message = expect.stringContaining('/nonexistent/share');
+  expect(output, JSON.stringify(output)).toMatchObject({
+    problems: [{ code: 'secret_unavailable', message }],
+  });
+  const { problems } = await fixture.call(['list', '--json', '--config', fixture.config]);
+  expect(problems).toMatchObject([{ topic: 'drill', message }]);
+});

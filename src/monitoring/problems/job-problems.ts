@@ -75,7 +75,7 @@ export function* checkProcess(state: ClusterState): Generator<ProblemDraft> {
     yield draftProblem('listen', withRetrySteps(listen, state), {
       prefix: 'cannot serve status and metrics: ',
     });
-  if (exit) yield draftProblem('listen', toCause(exit), { prefix: 'no more snapshots: ', level: 'failing' });
+  if (exit) yield draftProblem('daemon', toCause(exit), { prefix: 'no more snapshots: ', level: 'failing' });
 }
 
 export function* checkJobs(state: ClusterState): Generator<ProblemDraft> {

@@ -81,6 +81,7 @@ const TOPICS = {
     delayMs: 0,
     guide: 'the-configuration-is-invalid',
   },
+  daemon: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: 'no-daemon-is-running' },
   damaged: { reportedBy: 'one node', resolvedBy: 'manifests', delayMs: 0, guide: 'a-snapshot-is-damaged' },
   disk_space: { reportedBy: 'each node', resolvedBy: 'measurement', delayMs: 0, guide: CAN_WAIT },
   drill: { reportedBy: 'one node', resolvedBy: 'listing', delayMs: 0, guide: CAN_WAIT },

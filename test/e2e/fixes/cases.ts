@@ -22,6 +22,7 @@ export const CASES: Readonly<Record<Topic, FixCases>> = {
   clock: node.CLOCK,
   clone: contents.CLONE,
   configuration: node.CONFIGURATION,
+  daemon: node.DAEMON,
   damaged: contents.DAMAGED,
   disk_space: node.DISK_SPACE,
   drill: jobs.DRILL,

@@ -1,7 +1,7 @@
 // These cases cause the alerts about one node: its Vault, its credentials, its clock and its configuration.
 // fix-case.ts explains the fields of a case.
 
-import { rename, writeFile } from 'node:fs/promises';
+import { rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { DAY_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { load } from '../../../src/configuration/load.ts';
@@ -316,6 +316,22 @@ export const LISTEN: FixCases = [
         steps: { 'change "listen"': () => host.configure({ listen: { address: `127.0.0.1:${port}` } }) },
         changesConfiguration: true,
       };
+    },
+  },
+];
+
+export const DAEMON: FixCases = [
+  {
+    name: 'about a daemon that has exited, and that nothing restarts',
+    async cause(fixture) {
+      const { host } = await createHostWithDirectory(fixture, {
+        notify: { webhook: fixture.webhook.address },
+      });
+      const daemon = host.startDaemon();
+      await daemon.line(/run done/);
+      await rm(host.stateDirectory, { recursive: true, maxRetries: 10 });
+      await daemon.ended;
+      return { message: 'no more snapshots', steps: { 'start the daemon again': () => fixture.start(host) } };
     },
   },
 ];

@@ -485,6 +485,11 @@ describe('the list of problems', () => {
       [`failing configuration: no snapshots because of an invalid configuration: ${ACCESS_DENIED.message}`],
     ],
     [
+      'a daemon that exits',
+      { process_failures: { exit: ACCESS_DENIED } },
+      [`failing daemon: no more snapshots: ${ACCESS_DENIED.message}`],
+    ],
+    [
       'an invalid new configuration',
       { process_failures: { configuration: ACCESS_DENIED } },
       [`attention configuration: ${ACCESS_DENIED.message}`],

@@ -32,7 +32,6 @@ const PROGRAM_OPTIONS = {
   sourcesContent: false,
   // "module" comes first, because a dynamic import of the CommonJS version of some SDKs has no named exports.
   mainFields: ['module', 'main'],
-  alias: { axios: './scripts/bundle/no-axios.cjs' },
   // ssh2 works without native add-ons, which would tie the program to one architecture.
   external: ['cpu-features', '*.node'],
 } satisfies BuildOptions;

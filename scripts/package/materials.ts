@@ -49,10 +49,10 @@ export function materialsOf(
       throw new Error(
         `${name} ${version}: the license "${license}" is not allowed in scripts/package/materials.ts`,
       );
-    return { name, version, license, text: licenseText(join(ROOT, folder)), ...rest };
+    return { name, version, license, text: licenseText(join(ROOT, folder), license), ...rest };
   });
   return [
-    { name: 'node', version: node.version, license: 'MIT', text: licenseText(node.directory) },
+    { name: 'node', version: node.version, license: 'MIT', text: licenseText(node.directory, 'MIT') },
     ...bundled,
   ];
 }
@@ -63,9 +63,24 @@ export function lockedPackage(folder: string): Partial<Material> {
   return packages[folder] ?? {};
 }
 
-function licenseText(folder: string): string {
-  const files = readdirSync(folder).filter((name) => /^(licen[cs]e|copying|notice)/i.test(name));
-  return files.map((name) => readFileSync(join(folder, name), 'utf8')).join('\n');
+/** Matches the section of a README that quotes the whole MIT license. */
+const LICENSE_IN_README =
+  /^Copyright .*\s+Permission is hereby granted[\s\S]*?DEALINGS\s+IN\s+THE\s+SOFTWARE\./m;
+
+/** Returns the license of the package in this folder. Throws if it cannot find the text. */
+function licenseText(folder: string, license: string): string {
+  const readFiles = (pattern: RegExp) =>
+    readdirSync(folder)
+      .filter((name) => pattern.test(name))
+      .map((name) => readFileSync(join(folder, name), 'utf8'))
+      .join('\n');
+  const text =
+    readFiles(/^(licen[cs]e|copying|notice)/i).trim() || LICENSE_IN_README.exec(readFiles(/^readme/i))?.[0];
+  if (text) return text;
+  // The terms of the Apache license name no author, so they are the same as ours.
+  if (license === 'Apache-2.0')
+    return readFileSync(join(ROOT, 'LICENSE'), 'utf8').replace(/^ *APPENDIX:.*/ms, '');
+  throw new Error(`${folder}: cannot find the text of its license`);
 }
 
 export function renderLicenses(materials: readonly Material[]): string {

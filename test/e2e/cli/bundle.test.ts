@@ -6,6 +6,8 @@ import { SourceMap } from 'node:module';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
+import { bundle, bundlePlugin } from '../../../scripts/bundle/bundle.ts';
+import { materialsOf } from '../../../scripts/package/materials.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { runProgram } from '../../support/program/program.ts';
 import { ROOT } from '../../support/repository/root.ts';
@@ -42,4 +44,28 @@ it('leaves the large libraries out of the main bundle', async () => {
 it('runs from its sources without a build', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'src/main.ts'), 'help']);
   expect(stdout).toContain('Verified raft snapshots');
+});
+
+it('is packed by npm without tests, and runs from that archive', async () => {
+  const run = promisify(execFile);
+  const directory = await scratchDirectory();
+  const { stdout: name } = await run('npm', ['pack', '--silent', '--pack-destination', directory], {
+    cwd: ROOT,
+  });
+  const { stdout: files } = await run('tar', ['-xvzf', name.trim()], { cwd: directory });
+
+  const { stdout } = await run(join(directory, 'package/bin/vault-snapshotd'), ['help']);
+
+  expect(stdout).toContain('Verified raft snapshots');
+  expect(files).not.toMatch(/^package\/(test|src|dist\/cache)\//m);
+});
+
+it('has the text of a license for each bundled package', async () => {
+  const directory = await scratchDirectory();
+  const program = await bundle(join(directory, 'main.cjs'));
+  const plugin = await bundlePlugin(join(directory, 'plugin.cjs'));
+  const node = { directory: join(ROOT, `node_modules/node-linux-${process.arch}`), version: process.version };
+  const terms = /permission|redistribution|Apache License|public domain|Blue Oak/i;
+  const withoutTerms = materialsOf(node, ...program, plugin).filter(({ text }) => !terms.test(text));
+  expect(withoutTerms.map(({ name }) => name)).toEqual([]);
 });

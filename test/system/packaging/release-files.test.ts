@@ -58,7 +58,7 @@ describe('the files of a release', () => {
     expect(names).toEqual(
       expect.arrayContaining(['node', '@aws-sdk/client-s3', '@azure/storage-blob', 'node-vault', 'pino']),
     );
-    for (const name of ['axios', 'vitest', 'esbuild']) expect(names).not.toContain(name);
+    for (const name of ['vitest', 'esbuild']) expect(names).not.toContain(name);
     expect(bom.components.filter(({ name, hashes }) => name !== 'node' && hashes === undefined)).toEqual([]);
     const licenses = await readFile(findPackage('THIRD-PARTY-LICENSES'), 'utf8');
     expect(

@@ -109,7 +109,7 @@ export function parseAddress(address: string): ServerAddress {
 /**
  * A client for one node. The package node-vault builds its requests, but does not send them: its HTTP client
  * would follow redirects and use the proxy from the environment, which could leak the token. That HTTP client
- * also retries POSTs and rounds large numbers.
+ * also rounds large numbers.
  */
 export class Server {
   readonly endpoint: ServerAddress;

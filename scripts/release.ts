@@ -19,7 +19,8 @@ const FILES_WITH_VERSION = [
   '.github/ISSUE_TEMPLATE/bug.yaml',
 ];
 /** Finds our version in those files. */
-const VERSION_PATTERN = /(?<=vault-snapshotd[: ]|"vault-snapshotd",\s+"version": "|^(?:version|appVersion): )\d+\.\d+\.\d+/gm;
+const VERSION_PATTERN =
+  /(?<=vault-snapshotd[: ]|"vault-snapshotd",\s+"version": "|^(?:version|appVersion): )\d+\.\d+\.\d+/gm;
 const VITEST = ['node_modules/vitest/vitest.mjs', 'run'];
 const STEPS = {
   'building the files': ['scripts/package.ts', 'x64', 'arm64'],

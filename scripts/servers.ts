@@ -1,9 +1,9 @@
 import {
   ALL_SERVERS,
-  SYSTEM_SERVERS,
   isConda,
   QUICK_SERVERS,
   type ServerSource,
+  SYSTEM_SERVERS,
 } from '../test/support/servers/install/binaries.ts';
 import { installServer } from '../test/support/servers/install/install.ts';
 import { prepareNfpm } from './package/nfpm.ts';

@@ -54,10 +54,7 @@ export function createStartsReporter(): Reporter {
   };
 }
 
-function failuresOf(
-  modules: readonly TestModule[],
-  unhandledErrors: readonly SerializedError[],
-): Failure[] {
+function failuresOf(modules: readonly TestModule[], unhandledErrors: readonly SerializedError[]): Failure[] {
   const tests = modules.flatMap((module) => [...module.children.allTests()]);
   // A suite fails without a failed test if it is empty or cannot be prepared.
   const suites = modules.flatMap((module) => [...module.children.allSuites()]);

@@ -19,7 +19,7 @@ import {
 import { createKeyPair } from '../../support/fixtures/signing-keys.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { sha256Hex } from '../../support/helpers/sha256.ts';
-import { until } from '../../support/helpers/wait.ts';
+import { until, untilTrue } from '../../support/helpers/wait.ts';
 
 /** Returns one string for each row, with the values of these columns separated by spaces. */
 const pickColumns = (rows: readonly Readonly<Record<string, unknown>>[], ...names: readonly string[]) =>
@@ -306,7 +306,7 @@ describe('copy', () => {
     const fixture = await createCliFixture({ destinations: ['a', 'b'] });
     for (let hours = 0; hours < 30; hours++) await fixture.put(hours, { at: ['a'] });
     const { host, ended } = fixture.start(['copy']);
-    while ((await fixture.stored('b')).length < 2) await new Promise(setImmediate);
+    await untilTrue(async () => (await fixture.stored('b')).length >= 2);
     host.send('SIGINT');
     expect((await ended).code).toBe(143);
     expect((await fixture.stored('b')).length).toBeLessThan(30);

@@ -19,6 +19,7 @@ import {
   startLoopWithRetention,
 } from '../../support/fixtures/cluster-fixture.ts';
 import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
+import { untilTrue } from '../../support/helpers/wait.ts';
 
 const NOW = new Date('2026-12-20T12:30:00Z');
 const RETAIN = { ...KEEP_ALL, last: 48, daily: 60 };
@@ -110,7 +111,7 @@ it('finds no gap in the past if a new schedule requires more snapshots', async (
   const store = { load: async () => fixture.state, save: async () => undefined };
   void loop.reconfigure({ cluster, store, jobs: [snapshotJob(cluster)] });
   const snapshots = () => loop.state.destinations[0]!.snapshots;
-  while (snapshots().length < 2) await new Promise(setImmediate);
+  await untilTrue(() => snapshots().length >= 2);
   await stop();
   expect(findGaps(snapshots())).toEqual([]);
 });

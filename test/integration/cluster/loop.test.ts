@@ -37,6 +37,7 @@ import {
   startLoop,
   startLoopWithRunningClock,
 } from '../../support/fixtures/cluster-fixture.ts';
+import { untilTrue } from '../../support/helpers/wait.ts';
 
 const DENIED = new SnapshotError('vault_denied', 'permission denied', { subject: 'vault' });
 const NEVER_ENDS = new Promise(() => undefined);
@@ -210,7 +211,7 @@ describe('a failed run', () => {
     fixture.vault.archive = archive;
     clock.finish(MINUTE_MS);
     const isReported = ({ errors, last_success }: Partial<JobState> = {}) => errors?.bad && last_success?.aws;
-    while (!isReported(loop.state.jobs.snapshot)) await new Promise(setImmediate);
+    await untilTrue(() => isReported(loop.state.jobs.snapshot));
     expect(loop.state.jobs.snapshot).not.toHaveProperty('ended_at');
     expect(loop.state.jobs.snapshot?.failure).toBeUndefined();
     await stop();
@@ -251,7 +252,7 @@ describe('a slow destination', () => {
     const jobs = [snapshotJob(cluster), retentionJob(cluster)];
     const loop = startLoopWithRunningClock(fixture, jobs);
     const untilLatestIs = async (storage: MemoryStorage, timeOfDay: string) => {
-      while (timesOfDayIn(storage).at(-1) !== timeOfDay) await new Promise(setImmediate);
+      await untilTrue(() => timesOfDayIn(storage).at(-1) === timeOfDay);
     };
     const countSpoolFiles = async () => (await readdir(fixture.directory)).length;
     return {
@@ -276,13 +277,13 @@ describe('a slow destination', () => {
       await untilLatestIs(fast, timeOfDay);
     }
     // Retention doesn't wait for the slow destination either.
-    while (timesOfDayIn(fast).length > 2) await new Promise(setImmediate);
+    await untilTrue(() => timesOfDayIn(fast).length <= 2);
     expect(timesOfDayIn(slow)).toEqual([]);
     expect(await countSpoolFiles()).toBe(1);
 
     slowUpload.resolve();
     await untilLatestIs(slow, '12:00');
-    while (!loop.state.jobs.snapshot?.last_success?.slow) await new Promise(setImmediate);
+    await untilTrue(() => loop.state.jobs.snapshot?.last_success?.slow);
     await clock.advance(HOUR_MS);
     await untilLatestIs(slow, '16:00');
     expect(timesOfDayIn(slow)).toEqual(['12:00', '16:00']);
@@ -292,7 +293,7 @@ describe('a slow destination', () => {
     const { clock, fast, fixture, loop, untilLatestIs } = await startWithSlowDestination({
       fastFreeBytes: 1,
     });
-    while (!loop.state.jobs.snapshot?.errors.fast) await new Promise(setImmediate);
+    await untilTrue(() => loop.state.jobs.snapshot?.errors.fast);
     await clock.advance(50 * MINUTE_MS);
     expect(fixture.log.of('run_started')).toHaveLength(1);
     fast.freeBytes = Number.POSITIVE_INFINITY;
@@ -349,9 +350,9 @@ describe('a reload', () => {
     const stop = new AbortController();
     const ended = loop.run({ stop: stop.signal, abort: stop.signal });
 
-    while (signals.length === 0) await new Promise(setImmediate);
+    await untilTrue(() => signals.length !== 0);
     await loop.reconfigure({ cluster, store, jobs: [verification, snapshotJob(cluster)] });
-    while (timesOfDayIn(aws).length === 0 || signals.length === 1) await new Promise(setImmediate);
+    await untilTrue(() => timesOfDayIn(aws).length !== 0 && signals.length !== 1);
     expect(signals.map(({ aborted }) => aborted)).toEqual([true, false]);
 
     stop.abort();

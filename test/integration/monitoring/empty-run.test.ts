@@ -14,6 +14,7 @@ import {
   destinationOf,
   startLoopWithRunningClock,
 } from '../../support/fixtures/cluster-fixture.ts';
+import { untilTrue } from '../../support/helpers/wait.ts';
 
 it.each([false, true])('sends one heartbeat per stored snapshot: with a request %s', async (isRequested) => {
   const clock = new FakeClock();
@@ -53,7 +54,7 @@ it.each([false, true])('sends one heartbeat per stored snapshot: with a request 
 
   pings.length = 0;
   uploadReleased.resolve();
-  while (loop.state.jobs.snapshot?.total !== 1) await new Promise(setImmediate);
+  await untilTrue(() => loop.state.jobs.snapshot?.total === 1);
   await clock.advance(2 * MINUTE_MS);
   await notifier.notify([loop.state]);
   expect(pings, 'after the upload').toMatchObject([{ problems: '' }]);

@@ -7,6 +7,7 @@ import { keyPrefix } from '../../../src/base/object-key.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { probe } from '../../../src/storage/probe/probe.ts';
 import { type FaultStep, MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { untilTrue } from '../../support/helpers/wait.ts';
 
 const DENIED = new SnapshotError('storage_denied', 'no');
 const LOCKED = new SnapshotError('storage_locked', 'not yet');
@@ -85,7 +86,7 @@ it('deletes its test object if it is stopped', async () => {
   storage.inject({ step: 'list', error: 'hang' });
   const probing = probe({ storage, prefix: keyPrefix('') }, { name: 'probe' }, controller.signal);
   probing.catch(() => undefined);
-  while (!storage.steps.some((step) => step.startsWith('list'))) await new Promise(setImmediate);
+  await untilTrue(() => storage.steps.some((step) => step.startsWith('list')));
   controller.abort(new SnapshotError('stopped', 'stopped by SIGINT'));
   await expect(probing).rejects.toMatchObject({ code: 'stopped' });
   expect(storage.objects.size).toBe(0);

@@ -22,6 +22,7 @@ import {
   type VaultClientFixture,
 } from '../../support/fixtures/vault-client-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { untilTrue } from '../../support/helpers/wait.ts';
 
 const LOGIN = 'auth/approle/login';
 const RENEW = 'auth/token/renew-self';
@@ -115,7 +116,7 @@ describe('a token from a login', () => {
     });
     client.keepAlive();
     for (let elapsedMs = 0; elapsedMs < 2_400_000; ) elapsedMs += await clock.passWait();
-    while (!calls().includes(`${RENEW} t1`)) await new Promise((resolve) => setImmediate(resolve));
+    await untilTrue(() => calls().includes(`${RENEW} t1`));
 
     validTokens.clear();
     await downloadSnapshot(client);
@@ -134,7 +135,7 @@ describe('a token from a login', () => {
       },
     });
     client.keepAlive();
-    while (closing === undefined) await new Promise((resolve) => setImmediate(resolve));
+    await untilTrue(() => closing !== undefined);
     await closing;
     expect([calls(), validTokens.size]).toEqual([[`${LOGIN} -`, `${REVOKE} t1`], 0]);
   });

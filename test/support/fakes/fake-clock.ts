@@ -58,7 +58,10 @@ export class FakeClock implements Clock {
       const fellAsleep = new Promise<void>((resolve) => {
         this.#fellAsleep = resolve;
       });
-      await waitFor(fellAsleep, () => new Error(`only ${this.#sleepers.length} of ${count} tasks are waiting for the clock`));
+      await waitFor(
+        fellAsleep,
+        () => new Error(`only ${this.#sleepers.length} of ${count} tasks are waiting for the clock`),
+      );
     }
   }
 

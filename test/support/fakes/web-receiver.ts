@@ -47,7 +47,10 @@ export class WebReceiver {
       const arrived = new Promise<void>((resolve) => {
         this.#arrived = resolve;
       });
-      await waitFor(arrived, () => new Error(`only ${this.received.length} of ${count} requests have arrived`));
+      await waitFor(
+        arrived,
+        () => new Error(`only ${this.received.length} of ${count} requests have arrived`),
+      );
     }
   }
 

@@ -41,7 +41,11 @@ export async function runWithDeadline(timeoutMs: number, test: () => Promise<unk
 }
 
 /** Waits for an event. If the test is about to time out, or after `timeoutMs`, this throws `createError()`. */
-export async function waitFor<T>(event: Promise<T>, createError: () => Error, timeoutMs?: number): Promise<T> {
+export async function waitFor<T>(
+  event: Promise<T>,
+  createError: () => Error,
+  timeoutMs?: number,
+): Promise<T> {
   const timeout = Promise.withResolvers<never>();
   const fail = () => timeout.reject(createError());
   const timer = timeoutMs === undefined ? undefined : setTimeout(fail, timeoutMs);
@@ -66,7 +70,13 @@ export async function until<T>(what: string, check: Check<T>, timeoutMs = WAIT_T
 
 /** Waits like `until`, but calls `check` less often, because it takes much processor time. */
 export async function untilSparingly<T>(what: string, check: Check<T>): Promise<T> {
-  return await poll(what, check, WAIT_TIMEOUT_MS, () => true, () => delay(LONG_INTERVAL_MS));
+  return await poll(
+    what,
+    check,
+    WAIT_TIMEOUT_MS,
+    () => true,
+    () => delay(LONG_INTERVAL_MS),
+  );
 }
 
 /** Waits for work in this process, and checks in every turn of the event loop. The error quotes the condition. */

@@ -55,7 +55,12 @@ export async function recoverForgedNames(
     received.push(exchange.path);
     await passThrough(exchange);
   });
-  const fixture = await createRecoveryFixture(node, { addr: proxy.address });
+  // An SSH engine is recovered through `sys/raw`, which the admin's token cannot use.
+  const fixture = await createRecoveryFixture(
+    node,
+    { addr: proxy.address },
+    { isOperatorRoot: type === 'ssh' },
+  );
   const archive = await ForgedArchive.from(join(fixture.destination, await fixture.take()), node);
   for (const name of [...names, 'safe']) {
     if (type === 'KV version 2') archive.setVersioned(prefix, name, { policy: '# forged' });

@@ -79,7 +79,10 @@ export class MailServer {
       const arrived = new Promise<void>((resolve) => {
         this.#arrived = resolve;
       });
-      await waitFor(arrived, () => new Error(`only ${this.received.length} of ${number} emails have arrived`));
+      await waitFor(
+        arrived,
+        () => new Error(`only ${this.received.length} of ${number} emails have arrived`),
+      );
     }
     return this.received[number - 1]!;
   }

@@ -39,7 +39,7 @@ describe('a service that honors the settings', () => {
           ' +ok +s3_object_lock: refuses to delete a probe with a lock in COMPLIANCE mode',
           ' +ok +encrypted with the KMS key test-key',
           ' +ok +has the storage class REDUCED_REDUNDANCY',
-          'encryption ',
+          'alerts ',
         ].join('\n'),
       ),
     );

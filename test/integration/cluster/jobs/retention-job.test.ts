@@ -27,7 +27,7 @@ import {
   startLoopWithRetention,
   taskOf,
 } from '../../../support/fixtures/cluster-fixture.ts';
-import { until } from '../../../support/helpers/wait.ts';
+import { until, untilTrue } from '../../../support/helpers/wait.ts';
 
 const keepLast = (count: number) => ({ retain: { ...KEEP_ALL, last: count } });
 const DENIED = new SnapshotError('storage_denied', 'no such right');
@@ -188,7 +188,7 @@ it('deletes old snapshots even if the run ends before they are listed', async ()
     waitTimeoutMs: 0,
   });
   const { loop, stop } = startLoopWithRetention(fixture);
-  while (!loop.state.jobs.retention) await new Promise(setImmediate);
+  await untilTrue(() => loop.state.jobs.retention);
   listed.resolve();
   await clock.advance(MINUTE_MS);
   await stop();

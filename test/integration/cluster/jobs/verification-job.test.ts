@@ -33,7 +33,7 @@ import {
   taskOf,
 } from '../../../support/fixtures/cluster-fixture.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
-import { until } from '../../../support/helpers/wait.ts';
+import { until, untilTrue } from '../../../support/helpers/wait.ts';
 
 /** With this schedule, the first verification is due two and a half hours after a test starts. */
 const AT_HALF_PAST_TWO = { kind: 'cron', expression: '30 14 * * *', timezone: 'UTC' } as const;
@@ -340,7 +340,7 @@ describe('a watcher', () => {
     };
 
     const { loop, stop } = startLoop(fixture, [changeVerificationJob(fixture.cluster, new Semaphore(2))]);
-    while (!loop.state.jobs.verification?.last_success?.aws) await new Promise(setImmediate);
+    await untilTrue(() => loop.state.jobs.verification?.last_success?.aws);
     await clock.untilAsleep();
     clock.finish(MINUTE_MS);
     await clock.untilAsleep();

@@ -31,7 +31,7 @@ import {
   startLoopWithRetention,
 } from '../../../support/fixtures/cluster-fixture.ts';
 import { exampleDrillRecord } from '../../../support/fixtures/manifest.ts';
-import { until } from '../../../support/helpers/wait.ts';
+import { until, untilTrue } from '../../../support/helpers/wait.ts';
 import { storageForTest } from '../../../support/storage/storage-for-test.ts';
 
 const SEALED = new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
@@ -170,7 +170,7 @@ describe('a check', () => {
     aws.inject({ step: 'list', error: 'hang' });
     const stop = new AbortController();
     const checking = refreshState(fixture.cluster, fixture.state, stop.signal);
-    while (aws.steps.length === 0) await new Promise(setImmediate);
+    await untilTrue(() => aws.steps.length !== 0);
     stop.abort();
     await expect(checking).rejects.toMatchObject({ code: 'stopped' });
   });

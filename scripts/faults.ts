@@ -80,7 +80,7 @@ async function runAndRecord(): Promise<number> {
 /** Runs these experiments in vitest, and returns its exit code. */
 async function runExperiments(ids: readonly string[], env: Record<string, string> = {}): Promise<number> {
   const vitest = ['node_modules/vitest/vitest.mjs', 'run', '--reporter=dot'];
-  return await runNode([...vitest, 'test/system/faults/sample.test.ts'], {
+  return await runNode([...vitest, 'test/system/faults/sample.nightly.test.ts'], {
     ...env,
     VAULT_SNAPSHOTD_TEST_FAULTS: ids.join(' '),
   });

@@ -24,7 +24,11 @@ const VERSION_PATTERN =
 const VITEST = ['node_modules/vitest/vitest.mjs', 'run'];
 const STEPS = {
   'building the files': ['scripts/package.ts', 'x64', 'arm64'],
-  'checking the files': [...VITEST, '--reporter=verbose', 'test/system/packaging/release-files.test.ts'],
+  'checking the files': [
+    ...VITEST,
+    '--reporter=verbose',
+    'test/system/packaging/release-files.nightly.test.ts',
+  ],
 };
 
 function fail(message: string): never {

@@ -1,5 +1,5 @@
 // Tests a failover on three real nodes. Each node has its own daemon, and all share one bucket.
-// `test/system/cluster/three-nodes.test.ts` adds more disruptions and checks every interval.
+// `test/system/cluster/three-nodes.nightly.test.ts` adds more disruptions and checks every interval.
 // `test/integration/monitoring/alert-delay.test.ts` checks how soon the alerts are sent.
 
 import { expect, it, onTestFailed, onTestFinished } from 'vitest';

@@ -1,7 +1,7 @@
 // This folder breaks the real program at every step of a run, and checks that no snapshot is harmed. An
 // experiment is one fault, such as `kill -9`, at one point, such as the commit, with one kind of destination.
 // Its verdict lists the checks that failed. `npm run faults` runs all experiments, and
-// test/system/faults/sample.test.ts runs a few.
+// test/system/faults/sample.nightly.test.ts runs a few.
 //
 // - This file defines the faults, the experiments and the names of the checks.
 // - run-experiment.ts runs one experiment, with the assertions in checks.ts.

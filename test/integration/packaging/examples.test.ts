@@ -51,7 +51,7 @@ interface ValuesWithSecret {
   readonly extraVolumeMounts: readonly [{ readonly mountPath: string }];
 }
 
-/** These are all documented values for the chart, except those that helmfile.slow.test.ts renders. */
+/** These are all documented values for the chart, except those that helmfile.nightly.test.ts renders. */
 const INSTALLATIONS = [
   ...FILES.filter((path) => path.endsWith('values.yaml')).map((path) => ({
     what: path,
@@ -72,7 +72,7 @@ const COMMANDS = FILES.flatMap((path) =>
 describe('the examples', () => {
   it.each(FILES)('have no syntax errors: %s', async (path) => {
     if (path.endsWith('.sh')) await promisify(execFile)('sh', ['-n', join(EXAMPLES, path)]);
-    // opentofu.nightly.test.ts validates the `.tf` file, and helmfile.slow.test.ts the template.
+    // opentofu.nightly.test.ts validates the `.tf` file, and helmfile.nightly.test.ts the template.
     else if (!/\.(tf|gotmpl)$/.test(path)) expect(parseExample(path)).not.toContain(null);
   });
 

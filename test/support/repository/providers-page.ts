@@ -6,9 +6,6 @@ import { ROOT } from './root.ts';
 
 export interface Provider {
   readonly name: string;
-  readonly status: string;
-  /** The files that the provider's row links to as evidence, relative to the repository. */
-  readonly evidence: readonly string[];
   /** The first JSON example of the section. */
   readonly configuration: string;
 }
@@ -16,11 +13,10 @@ export interface Provider {
 /** Returns the providers in the table at the top of the page. */
 export function readProviders(): readonly Provider[] {
   const [overview = '', ...sections] = readFileSync(join(ROOT, 'docs/providers.md'), 'utf8').split(/^## /m);
-  const rows = overview.matchAll(/^\| \[(.+?)\]\(#[\w-]+\) \| (.+?) \| (.+?) \|/gm);
-  return [...rows].map(([, name = '', status = '', links = '']) => {
+  const rows = overview.matchAll(/^\| \[(.+?)\]\(#[\w-]+\) \|/gm);
+  return [...rows].map(([, name = '']) => {
     const section = sections.find((text) => text.startsWith(`${name}\n`)) ?? '';
-    const evidence = [...links.matchAll(/\]\(\.\.\/(.+?)\)/g)].map(([, path = '']) => path);
     const [, configuration = ''] = /^```json\n(.*?)^```/ms.exec(section) ?? [];
-    return { name, status, evidence, configuration };
+    return { name, configuration };
   });
 }

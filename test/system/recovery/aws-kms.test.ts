@@ -1,5 +1,5 @@
 // Tests a snapshot and a drill on a real Vault with `seal "awskms"`. The emulator moto stands in for AWS. This file
-// runs for every change, so keep it short. The other commands are in aws-kms-recovery.test.ts.
+// runs for every change, so keep it short. The other commands are in aws-kms-recovery.nightly.test.ts.
 
 import { afterAll, expect, it } from 'vitest';
 import { Moto } from '../../support/servers/storage/moto.ts';

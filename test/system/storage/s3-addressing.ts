@@ -1,4 +1,4 @@
-// This script is started by s3-addressing.test.ts, with its own hosts file and without DNS. It stores two
+// This script is started by s3-addressing.nightly.test.ts, with its own hosts file and without DNS. It stores two
 // objects at each destination, and prints what has happened.
 
 import { objectKey } from '../../../src/base/object-key.ts';

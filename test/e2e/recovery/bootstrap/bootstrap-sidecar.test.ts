@@ -1,5 +1,5 @@
 // Tests that `bootstrap --sidecar` leaves an empty node alone if it has nothing to restore, or if the cluster
-// might still exist. The tests that restore a cluster are in bootstrap-sidecar.slow.test.ts.
+// might still exist. The tests that restore a cluster are in bootstrap-sidecar.nightly.test.ts.
 
 import { expect, it } from 'vitest';
 import { findOwnPeer } from '../../../../src/recovery/bootstrap/peers.ts';

@@ -1,5 +1,5 @@
 // A drill normally starts its server in new namespaces, which containers and some hosts do not allow. These
-// tests provide the server instead, as the Helm chart does. test/system/recovery/drill.test.ts tests the
+// tests provide the server instead, as the Helm chart does. test/system/recovery/drill/drill.test.ts tests the
 // isolation.
 
 import { readFile, writeFile } from 'node:fs/promises';

@@ -5,9 +5,10 @@ import { createReadStream } from 'node:fs';
 import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { Secret } from '../../../../src/base/secret.ts';
-import { verifyArchive } from '../../../../src/snapshot/archive/archive.ts';
-import { parseKit, replaceKms } from '../../../../src/snapshot/barrier/emergency-kit.ts';
+import { Secret } from '../../../src/base/secret.ts';
+import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
+import { parseKit, replaceKms } from '../../../src/snapshot/barrier/emergency-kit.ts';
+import { type AutoUnsealed, startAutoUnsealed } from '../../e2e/recovery/auto-unsealed.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
@@ -15,11 +16,10 @@ import {
   type RecoveryFixture,
   runRestore,
   secretOf,
-} from '../../../support/fixtures/recovery-fixture.ts';
-import { OPENBAO, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
-import { fillVault } from '../../../support/servers/vault/vault-data.ts';
-import { emptyVaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-import { type AutoUnsealed, startAutoUnsealed } from '../auto-unsealed.ts';
+} from '../../support/fixtures/recovery-fixture.ts';
+import { OPENBAO, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
+import { fillVault } from '../../support/servers/vault/vault-data.ts';
+import { emptyVaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
 let cluster: AutoUnsealed;
 

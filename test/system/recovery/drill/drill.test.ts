@@ -11,15 +11,20 @@ import {
   isolatedServersIn,
   mountSecret,
   type RecoveryFixture,
-} from '../../support/fixtures/recovery-fixture.ts';
-import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { onTestFinished } from '../../support/helpers/test-end.ts';
-import { until } from '../../support/helpers/wait.ts';
-import { BUNDLE_COMMAND } from '../../support/program/program.ts';
-import { OPENBAO, OPENBAO_2_6, serverBinary, TESTED_SERVER } from '../../support/servers/install/binaries.ts';
-import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
-import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
-import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
+} from '../../../support/fixtures/recovery-fixture.ts';
+import { scratchDirectory } from '../../../support/helpers/scratch.ts';
+import { onTestFinished } from '../../../support/helpers/test-end.ts';
+import { until } from '../../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
+import {
+  OPENBAO,
+  OPENBAO_2_6,
+  serverBinary,
+  TESTED_SERVER,
+} from '../../../support/servers/install/binaries.ts';
+import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
+import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
 let node: VaultNode;
 

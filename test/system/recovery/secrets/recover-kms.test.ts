@@ -4,6 +4,7 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { startAutoUnsealed } from '../../../e2e/recovery/auto-unsealed.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
@@ -13,7 +14,6 @@ import {
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
-import { startAutoUnsealed } from '../auto-unsealed.ts';
 
 it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or an emergency kit', async () => {
   const {

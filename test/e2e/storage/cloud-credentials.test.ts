@@ -8,27 +8,27 @@ import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { ContainerSASPermissions } from '@azure/storage-blob';
 import { beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
-import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
-import type { Storage } from '../../../../src/storage/storage.ts';
-import { startAzureIdentity } from '../../../support/fakes/azure-identity.ts';
-import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
-import { startProxiedGoogle } from '../../../support/fakes/gcs/proxied-google.ts';
-import { TokenServer } from '../../../support/fakes/gcs/token-server.ts';
-import { hang, respondWith, WebReceiver } from '../../../support/fakes/web-receiver.ts';
-import { Authority } from '../../../support/helpers/certificates.ts';
-import { scratchDirectory } from '../../../support/helpers/scratch.ts';
-import { onTestFinished } from '../../../support/helpers/test-end.ts';
-import { until } from '../../../support/helpers/wait.ts';
-import type { StartedServer } from '../../../support/servers/shared-servers.ts';
+import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import type { Storage } from '../../../src/storage/storage.ts';
+import { startAzureIdentity } from '../../support/fakes/azure-identity.ts';
+import { useFakeTimeouts } from '../../support/fakes/fake-timeouts.ts';
+import { startProxiedGoogle } from '../../support/fakes/gcs/proxied-google.ts';
+import { TokenServer } from '../../support/fakes/gcs/token-server.ts';
+import { hang, respondWith, WebReceiver } from '../../support/fakes/web-receiver.ts';
+import { Authority } from '../../support/helpers/certificates.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { onTestFinished } from '../../support/helpers/test-end.ts';
+import { until } from '../../support/helpers/wait.ts';
+import type { StartedServer } from '../../support/servers/shared-servers.ts';
 import {
   AZURITE_ACCOUNT,
   AZURITE_KEY,
   type Azurite,
   startAzurite,
-} from '../../../support/servers/storage/azurite.ts';
-import { type DestinationOptions, openStorage } from '../../../support/storage/open-storage.ts';
-import { contentOf, KEY, keysOf, put } from '../../../support/storage/operations.ts';
-import { storageForTest } from '../../../support/storage/storage-for-test.ts';
+} from '../../support/servers/storage/azurite.ts';
+import { type DestinationOptions, openStorage } from '../../support/storage/open-storage.ts';
+import { contentOf, KEY, keysOf, put } from '../../support/storage/operations.ts';
+import { storageForTest } from '../../support/storage/storage-for-test.ts';
 
 const UNREACHABLE_URL = 'http://127.0.0.1:1';
 const ROLE = 'arn:aws:iam::123456789012:role/snapshots';

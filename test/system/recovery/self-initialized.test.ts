@@ -4,8 +4,11 @@ import { randomBytes } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { clusterNameOf, secretOf } from '../../../support/fixtures/recovery-fixture.ts';
-import { createRecoveryKeys, startSelfInitialized } from './self-initialized.ts';
+import {
+  createRecoveryKeys,
+  startSelfInitialized,
+} from '../../e2e/recovery/self-initialized/self-initialized.ts';
+import { clusterNameOf, secretOf } from '../../support/fixtures/recovery-fixture.ts';
 
 it('drills with a static key from a file or a variable, also if it is the previous key', async () => {
   const { fixture, key, keyFile, sealFile } = await startSelfInitialized();

@@ -6,9 +6,9 @@ import type { IncomingHttpHeaders } from 'node:http';
 import { buffer } from 'node:stream/consumers';
 import { ContainerSASPermissions } from '@azure/storage-blob';
 import { beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
-import { objectKey } from '../../../../src/base/object-key.ts';
-import { HostileGcs } from '../../../support/fakes/gcs/hostile-gcs.ts';
+import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import { objectKey } from '../../../src/base/object-key.ts';
+import { HostileGcs } from '../../support/fakes/gcs/hostile-gcs.ts';
 import {
   cut,
   FakeS3,
@@ -16,21 +16,21 @@ import {
   type Operation,
   refuse,
   silence,
-} from '../../../support/fakes/s3/fake-s3.ts';
-import { Authority } from '../../../support/helpers/certificates.ts';
-import { scratchDirectory } from '../../../support/helpers/scratch.ts';
-import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
-import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
+} from '../../support/fakes/s3/fake-s3.ts';
+import { Authority } from '../../support/helpers/certificates.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { type Exchange, passThrough } from '../../support/proxies/proxy.ts';
+import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
 import {
   AZURITE_ACCOUNT,
   AZURITE_KEY,
   type Azurite,
   sharedAzurite,
-} from '../../../support/servers/storage/azurite.ts';
-import { s3Destination } from '../../../support/storage/buckets.ts';
-import type { DestinationOptions } from '../../../support/storage/open-storage.ts';
-import { contentOf, KEY, keysOf, put, RETRY } from '../../../support/storage/operations.ts';
-import { storageForTest } from '../../../support/storage/storage-for-test.ts';
+} from '../../support/servers/storage/azurite.ts';
+import { s3Destination } from '../../support/storage/buckets.ts';
+import type { DestinationOptions } from '../../support/storage/open-storage.ts';
+import { contentOf, KEY, keysOf, put, RETRY } from '../../support/storage/operations.ts';
+import { storageForTest } from '../../support/storage/storage-for-test.ts';
 
 const MIB = 1024 * 1024;
 const ALIAS = objectKey('snapshots/latest.snap');

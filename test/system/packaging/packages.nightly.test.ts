@@ -1,6 +1,6 @@
 // Tests the release artifacts: the executables, the deb and rpm packages, the Vault plugin, and the workflow
 // that publishes them. The other tests in this folder cover the image, the install script and upgrades.
-// packages.ts, small-packages.ts and image.ts build what they need. release-files.test.ts has the checks that
+// packages.ts, small-packages.ts and image.ts build what they need. release-files.nightly.test.ts has the checks that
 // need no root.
 
 import { chmod, cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';

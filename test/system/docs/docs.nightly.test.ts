@@ -1,6 +1,6 @@
 // Runs the commands in the documentation on a booted Debian with a real server, and compares their output.
 // test/README.md explains how a page controls that. guide-host.ts is the host. readme.test.ts and
-// raft-storage.test.ts cover pages that need another kind of host.
+// raft-storage.nightly.test.ts cover pages that need another kind of host.
 
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -11,15 +11,15 @@ import {
   createRecoveryFixture,
   expectNothingLeft,
   isolatedServersIn,
-} from '../../../support/fixtures/recovery-fixture.ts';
-import { scratchDirectory } from '../../../support/helpers/scratch.ts';
-import { until } from '../../../support/helpers/wait.ts';
-import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
-import { Terminal } from '../../../support/program/terminal.ts';
-import { TESTED_PROGRAM } from '../../../support/servers/install/binaries.ts';
-import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
-import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
+} from '../../support/fixtures/recovery-fixture.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { until } from '../../support/helpers/wait.ts';
+import { BUNDLE_COMMAND } from '../../support/program/program.ts';
+import { Terminal } from '../../support/program/terminal.ts';
+import { TESTED_PROGRAM } from '../../support/servers/install/binaries.ts';
+import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
+import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
+import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 
 describe('shell', () => {
   let node: VaultNode;

@@ -3,6 +3,7 @@
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { startAutoUnsealed } from '../../../e2e/recovery/auto-unsealed.ts';
 import { startHttpVault } from '../../../support/fakes/vault/http-vault.ts';
 import {
   clusterNameOf,
@@ -18,7 +19,6 @@ import { removeVault, startVault } from '../../../support/servers/vault/vault.ts
 import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
-import { startAutoUnsealed } from '../auto-unsealed.ts';
 
 let node: VaultNode;
 

@@ -1,11 +1,11 @@
 // Tests the two ways in which `drill` logs in to a restored server with auto-unseal.
 
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { type AutoUnsealed, startAutoUnsealed } from '../../../e2e/recovery/auto-unsealed.ts';
 import { createRecoveryFixture } from '../../../support/fixtures/recovery-fixture.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
 import { appRole } from '../../../support/servers/vault/vault-data.ts';
-import { type AutoUnsealed, startAutoUnsealed } from '../auto-unsealed.ts';
 
 let cluster: AutoUnsealed;
 

@@ -1,5 +1,6 @@
 // Runs the storage contract on Garage and Ceph, two S3 servers that operators run themselves.
-// `minio.slow.test.ts` runs it on MinIO, and `s3.nightly.test.ts` repeats it with the other checksums.
+// `test/system/storage/minio.test.ts` runs it on MinIO, and `s3.nightly.test.ts` repeats it with the other
+// checksums.
 
 import { randomBytes } from 'node:crypto';
 import { buffer } from 'node:stream/consumers';

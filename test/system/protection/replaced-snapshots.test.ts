@@ -9,12 +9,12 @@ import {
   PutObjectCommand,
 } from '@aws-sdk/client-s3';
 import { afterAll, expect, it } from 'vitest';
-import { ProgramHost } from '../../../support/catalog/program-host.ts';
-import { sharedVault } from '../../../support/fixtures/program-fixture.ts';
-import { startMinio } from '../../../support/servers/storage/minio.ts';
-import { adminClient, bucketSettings, makeBucket } from '../../../support/servers/storage/s3-server.ts';
-import { emptyVaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-import { newBucket } from '../../../support/storage/buckets.ts';
+import { ProgramHost } from '../../support/catalog/program-host.ts';
+import { sharedVault } from '../../support/fixtures/program-fixture.ts';
+import { startMinio } from '../../support/servers/storage/minio.ts';
+import { adminClient, bucketSettings, makeBucket } from '../../support/servers/storage/s3-server.ts';
+import { emptyVaultForTest } from '../../support/servers/vault/vault-for-test.ts';
+import { newBucket } from '../../support/storage/buckets.ts';
 
 const [{ vault }, minio] = await Promise.all([sharedVault(), startMinio()]);
 const admin = adminClient(minio);

@@ -2,16 +2,16 @@
 // snapshot, so retries must be rare, but a repaired destination must still get a snapshot soon.
 
 import { expect, it } from 'vitest';
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
-import { SnapshotError } from '../../../../src/errors.ts';
-import { FakeClock } from '../../../support/fakes/fake-clock.ts';
-import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
+import { SnapshotError } from '../../../src/errors.ts';
+import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
 import {
   createClusterFixture,
   destinationOf,
   snapshotTimesIn,
   startLoop,
-} from '../../../support/fixtures/cluster-fixture.ts';
+} from '../../support/fixtures/cluster-fixture.ts';
 
 const DENIED = new SnapshotError('storage_denied', 'AccessDenied');
 

@@ -3,13 +3,13 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { createRecoveryFixture, secretOf } from '../../../support/fixtures/recovery-fixture.ts';
-import { itConcurrent } from '../../../support/helpers/test-end.ts';
-import { ForgedArchive } from '../../../support/recovery/forged-archive.ts';
-import { OPENBAO, serverBinary, VAULT } from '../../../support/servers/install/binaries.ts';
-import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-import { loseCluster } from './lost-cluster.ts';
-import { isInitialized } from './sidecar.ts';
+import { loseCluster } from '../../e2e/recovery/bootstrap/lost-cluster.ts';
+import { isInitialized } from '../../e2e/recovery/bootstrap/sidecar.ts';
+import { createRecoveryFixture, secretOf } from '../../support/fixtures/recovery-fixture.ts';
+import { itConcurrent } from '../../support/helpers/test-end.ts';
+import { ForgedArchive } from '../../support/recovery/forged-archive.ts';
+import { OPENBAO, serverBinary, VAULT } from '../../support/servers/install/binaries.ts';
+import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
 async function loseLegacyCluster() {
   const binary = await serverBinary(VAULT);

@@ -5,18 +5,18 @@ import { mkdir, readdir, readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
-import { scratchDirectory } from '../../../support/helpers/scratch.ts';
-import { PASSWORD } from '../../../support/servers/storage/file-servers.ts';
+import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { PASSWORD } from '../../support/servers/storage/file-servers.ts';
 import {
   type FtpsServer,
   type PyftpdlibOptions,
   startPyftpdlib,
-} from '../../../support/servers/storage/ftps-servers.ts';
-import { ftpsDestination } from '../../../support/storage/file-server-contract.ts';
-import type { DestinationOptions } from '../../../support/storage/open-storage.ts';
-import { contentOf, KEY, keysOf, PREFIX, put } from '../../../support/storage/operations.ts';
-import { storageForTest } from '../../../support/storage/storage-for-test.ts';
+} from '../../support/servers/storage/ftps-servers.ts';
+import { ftpsDestination } from '../../support/storage/file-server-contract.ts';
+import type { DestinationOptions } from '../../support/storage/open-storage.ts';
+import { contentOf, KEY, keysOf, PREFIX, put } from '../../support/storage/operations.ts';
+import { storageForTest } from '../../support/storage/storage-for-test.ts';
 
 function open(server: FtpsServer, block: object = {}, changes: Partial<DestinationOptions> = {}) {
   const destination = ftpsDestination(server);

@@ -10,13 +10,19 @@ import {
   S3Client,
 } from '@aws-sdk/client-s3';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
-import { type Settings, sharedVault } from '../../../support/fixtures/program-fixture.ts';
-import { passThrough } from '../../../support/proxies/proxy.ts';
-import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
-import { readProviders } from '../../../support/repository/providers-page.ts';
-import { ROOT } from '../../../support/repository/root.ts';
-import { startMinio } from '../../../support/servers/storage/minio.ts';
-import { ACCESS_PROVED, allowOnly, createProofHost, OVERWRITE_PROVED, TestBucket } from './proofs.ts';
+import {
+  ACCESS_PROVED,
+  allowOnly,
+  createProofHost,
+  OVERWRITE_PROVED,
+  TestBucket,
+} from '../../e2e/storage/protection/proofs.ts';
+import { type Settings, sharedVault } from '../../support/fixtures/program-fixture.ts';
+import { passThrough } from '../../support/proxies/proxy.ts';
+import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
+import { readProviders } from '../../support/repository/providers-page.ts';
+import { ROOT } from '../../support/repository/root.ts';
+import { startMinio } from '../../support/servers/storage/minio.ts';
 
 const [cluster, minio] = await Promise.all([sharedVault(), startMinio()]);
 afterAll(() => minio.stop());

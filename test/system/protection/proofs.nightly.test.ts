@@ -3,7 +3,7 @@
 //
 // The servers are MinIO, Garage, SeaweedFS, Ceph, Azurite and fake-gcs-server. Proxies imitate the behavior
 // of other services. The ordinary cases are in
-// `test/e2e/storage/protection/proofs-minio-garage.slow.test.ts`.
+// `test/e2e/storage/protection/proofs-minio-garage.nightly.test.ts`.
 
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';

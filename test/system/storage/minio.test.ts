@@ -1,12 +1,12 @@
 // Runs the storage contract on MinIO. The destinations have no `s3_region`, so the driver must find it.
 
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { startMinio } from '../../../support/servers/storage/minio.ts';
-import type { S3Server } from '../../../support/servers/storage/s3-server.ts';
-import { newBucket, openBucket, s3Destination } from '../../../support/storage/buckets.ts';
-import { describeBucket } from '../../../support/storage/contract.ts';
-import { fileOf, put } from '../../../support/storage/operations.ts';
-import { storageForTest } from '../../../support/storage/storage-for-test.ts';
+import { startMinio } from '../../support/servers/storage/minio.ts';
+import type { S3Server } from '../../support/servers/storage/s3-server.ts';
+import { newBucket, openBucket, s3Destination } from '../../support/storage/buckets.ts';
+import { describeBucket } from '../../support/storage/contract.ts';
+import { fileOf, put } from '../../support/storage/operations.ts';
+import { storageForTest } from '../../support/storage/storage-for-test.ts';
 
 let server: S3Server;
 

@@ -9,17 +9,17 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
+import { toStorageError } from '../src/core/storage/errors.ts';
+import { PROBE_BYTES } from '../src/core/storage/probe-files.ts';
+import { findDriver } from '../src/drivers/drivers.ts';
 import { hasCode, tryOrUndefined } from '../src/errors.ts';
-import { findDriver } from '../src/storage/drivers/drivers.ts';
-import { toStorageError } from '../src/storage/errors.ts';
-import { PROBE_BYTES } from '../src/storage/probe/probe-files.ts';
-import { removeAll } from '../test/integration/storage/real-bucket/remove-all.ts';
+import { removeAll } from '../test/integration/drivers/real-bucket/remove-all.ts';
 import {
   destinationIn,
   parseTarget,
   SERVICES,
   type Target,
-} from '../test/integration/storage/real-bucket/target.ts';
+} from '../test/integration/drivers/real-bucket/target.ts';
 import { dyingWithParent } from '../test/support/helpers/child.ts';
 import { openDriver, openStorage } from '../test/support/storage/open-storage.ts';
 import { KEY, PREFIX, put } from '../test/support/storage/operations.ts';
@@ -136,7 +136,7 @@ async function runContract(target: Target, signal: AbortSignal): Promise<boolean
     'node_modules/vitest/vitest.mjs',
     'run',
     '--config',
-    'test/integration/storage/real-bucket/vitest.config.ts',
+    'test/integration/drivers/real-bucket/vitest.config.ts',
   ];
   const child = spawn(...dyingWithParent(process.execPath, vitestArgs), {
     cwd: join(import.meta.dirname, '..'),

@@ -142,7 +142,7 @@ const MEANINGS = {
     exitCode: 78,
     advice: 'use a bucket and a service that support this setting, or remove the setting',
   },
-  // A storage driver throws this code to make `storage/store.ts` send the file again from the start.
+  // A storage driver throws this code to make `core/storage/store.ts` send the file again from the start.
   upload_restart: {
     exitCode: 69,
     isRetryable: true,

@@ -8,10 +8,10 @@ import { retry, retryFor } from '../../src/base/async/retry.ts';
 import { type Parsed, parse, parseJson } from '../../src/base/schema.ts';
 import type { Environment } from '../../src/base/secret.ts';
 import { systemClock } from '../../src/base/time/clock.ts';
+import { toStorageError } from '../../src/core/storage/errors.ts';
+import { RESTIC_ERRORS } from '../../src/drivers/restic/errors.ts';
+import { changeRestic } from '../../src/drivers/restic/program.ts';
 import { SnapshotError } from '../../src/errors.ts';
-import { RESTIC_ERRORS } from '../../src/storage/drivers/restic/errors.ts';
-import { changeRestic } from '../../src/storage/drivers/restic/program.ts';
-import { toStorageError } from '../../src/storage/errors.ts';
 
 /** A key of a restic repository. Each has its own password. */
 const ResticKeySchema = v.object({

@@ -14,7 +14,7 @@ export async function parseCommandLine(host: Host): Promise<ParsedCommand | unde
   // Only `init` needs the names of the storage drivers, such as `s3`. Importing the drivers would slow down
   // every other command.
   const driverNames = host.argv.includes('init')
-    ? (await import('../storage/drivers/drivers.ts')).DRIVERS_BY_NAME.keys()
+    ? (await import('../drivers/drivers.ts')).DRIVERS_BY_NAME.keys()
     : [];
   const program = createProgram(driverNames);
 

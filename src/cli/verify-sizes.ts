@@ -3,8 +3,8 @@
 
 import type { Note } from '../base/note.ts';
 import { formatBytes, formatCount } from '../base/units.ts';
-import type { SizeCounter } from '../snapshot/archive/size-counter.ts';
-import type { Manifest } from '../snapshot/manifest.ts';
+import type { SizeCounter } from '../core/snapshot/archive/size-counter.ts';
+import type { Manifest } from '../core/snapshot/manifest.ts';
 import type { Flags } from './context.ts';
 import type { Result, Row } from './result.ts';
 

@@ -3,14 +3,14 @@
 
 import { resolve } from 'node:path';
 import { tryParse } from '../base/schema.ts';
-import { toAcceptable } from '../catalog/accept.ts';
-import type { RunResult } from '../cluster/jobs/snapshot-job.ts';
-import { addressOf } from '../cluster/open.ts';
-import type { ClusterState, DestinationState, Failure } from '../cluster/state/cluster-state.ts';
+import { toAcceptable } from '../core/catalog/accept.ts';
+import type { RunResult } from '../core/cluster/jobs/snapshot-job.ts';
+import type { ClusterState, DestinationState, Failure } from '../core/cluster/state/cluster-state.ts';
+import { ManifestSchema } from '../core/snapshot/manifest.ts';
 import { type Fault, SnapshotError, toSnapshotError } from '../errors.ts';
 import type { ControlCommand } from '../monitoring/http/http-service.ts';
 import type { Problem } from '../monitoring/problems/problem.ts';
-import { ManifestSchema } from '../snapshot/manifest.ts';
+import { addressOf } from '../open-cluster.ts';
 import type { ClusterRunner } from './cluster-runner.ts';
 
 /** The key of a cluster, with the result of its manual snapshot and its problems afterwards. */

@@ -1,9 +1,9 @@
 import { unlessFileSystemHangs } from '../base/file-system.ts';
 import type { Host } from '../base/host.ts';
 import { isFallbackDirectory, isLostFallbackDirectory } from '../base/users/fallback-directory.ts';
-import { type Lock, lock, removeStaleLocks } from '../cluster/lock.ts';
-import type { OwnerKind, StateDirectory } from '../cluster/state/ownership.ts';
 import { findStateDirectory, listUsableStateDirectories } from '../configuration/state-directory.ts';
+import { type Lock, lock, removeStaleLocks } from '../core/cluster/lock.ts';
+import type { OwnerKind, StateDirectory } from '../core/cluster/state/ownership.ts';
 import { SnapshotError, toSnapshotError } from '../errors.ts';
 
 /** The state directory of a daemon or a watcher, which owns it from its start to its end. */

@@ -6,9 +6,9 @@
 import type { Log } from '../base/log.ts';
 import type { Clock } from '../base/time/clock.ts';
 import { MINUTE_MS } from '../base/units.ts';
-import { type Failure, toFailure } from '../cluster/state/cluster-state.ts';
 import type { ClusterConfiguration } from '../configuration/load.ts';
 import type { SecretFailure } from '../configuration/stores/cached-secret.ts';
+import { type Failure, toFailure } from '../core/cluster/state/cluster-state.ts';
 import type { Fault } from '../errors.ts';
 
 const REFRESH_INTERVAL_MS = 5 * MINUTE_MS;

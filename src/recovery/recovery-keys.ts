@@ -4,8 +4,8 @@
 // Only later snapshots contain those keys. But an emergency kit contains the cluster's root key, which stays the
 // same. So a kit that is made from a later snapshot opens the earlier ones, too.
 
+import { parseSeal, RECOVERY_CONFIG_KEY } from '../core/snapshot/archive/archive-contents.ts';
 import { SnapshotError } from '../errors.ts';
-import { parseSeal, RECOVERY_CONFIG_KEY } from '../snapshot/archive/archive-contents.ts';
 import type { Recovery, SealedSnapshot } from './recovery.ts';
 
 export const CREATE_RECOVERY_KEYS_COMMAND = 'bao operator rotate-keys -init -target=recovery';

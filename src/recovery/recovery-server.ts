@@ -9,6 +9,13 @@ import type { OnProgress, Progress } from '../base/progress.ts';
 import { Secret } from '../base/secret.ts';
 import { type Clock, pause, poll, systemClock } from '../base/time/clock.ts';
 import { MINUTE_MS } from '../base/units.ts';
+import type { ClusterFacts } from '../core/snapshot/manifest.ts';
+import * as api from '../core/vault/api.ts';
+import { describeCluster } from '../core/vault/cluster-facts.ts';
+import { hasCondition } from '../core/vault/errors.ts';
+import { RateLimitRetrier } from '../core/vault/http/rate-limit.ts';
+import type { Call, Command, Server } from '../core/vault/http/server.ts';
+import { readSnapshot, type SnapshotRequest } from '../core/vault/snapshot.ts';
 import {
   type ErrorCode,
   hasCode,
@@ -17,15 +24,8 @@ import {
   SnapshotError,
   toExpectedError,
 } from '../errors.ts';
-import type { ClusterFacts } from '../snapshot/manifest.ts';
-import * as api from '../vault/api.ts';
-import { describeCluster } from '../vault/cluster-facts.ts';
-import { hasCondition } from '../vault/errors.ts';
-import { RateLimitRetrier } from '../vault/http/rate-limit.ts';
-import type { Call, Command, Server } from '../vault/http/server.ts';
-import { readSnapshot, type SnapshotRequest } from '../vault/snapshot.ts';
+import type { Snapshot } from '../selection/read-snapshot.ts';
 import { replaceRecords } from './sandbox/replace-records.ts';
-import type { Snapshot } from './select/read-snapshot.ts';
 
 /** Unsealing and generating a root token get this much time, because they can be slow after a restore. */
 const SLOW_REQUEST_TIMEOUT_MS = 60_000;

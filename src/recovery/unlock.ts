@@ -10,13 +10,13 @@
 // Some checks in step 2 only try out a later step, for example by starting an empty server. They are skipped
 // if nobody has to type keys, because then the later step fails just as soon.
 
+import { hasUnknownSeal } from '../core/snapshot/archive/unknown-contents.ts';
 import type { SnapshotError } from '../errors.ts';
-import { hasUnknownSeal } from '../snapshot/archive/unknown-contents.ts';
-import { replaceKms } from '../snapshot/barrier/emergency-kit.ts';
+import type { Snapshot } from '../selection/read-snapshot.ts';
+import { findForgedSums } from '../selection/warning-signs.ts';
+import { replaceKms } from './barrier/emergency-kit.ts';
 import { confirmOrThrow, type Recovery } from './recovery.ts';
 import { acceptsNoKeys } from './recovery-keys.ts';
-import type { Snapshot } from './select/read-snapshot.ts';
-import { findForgedSums } from './select/warning-signs.ts';
 
 /** Returns a recovery that has all its keys. If people have to type them, asks for those of `snapshots`. */
 export async function getKeys(

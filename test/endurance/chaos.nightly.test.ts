@@ -3,9 +3,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, it, onTestFailed, onTestFinished } from 'vitest';
 import { NEVER_ABORTED } from '../../src/base/async/timeout.ts';
+import { takenAt } from '../../src/core/snapshot/name.ts';
 import { hasCode } from '../../src/errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../src/monitoring/http/control-client.ts';
-import { takenAt } from '../../src/snapshot/name.ts';
 import type { Status } from '../support/fixtures/example-states.ts';
 import { leftoversIn } from '../support/fixtures/program-fixture.ts';
 import { SEED, SeededRandom } from '../support/helpers/seeded-random.ts';

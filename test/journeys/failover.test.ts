@@ -3,7 +3,7 @@
 // `test/integration/monitoring/alert-delay.test.ts` checks how soon the alerts are sent.
 
 import { expect, it, onTestFailed, onTestFinished } from 'vitest';
-import { takenAt } from '../../src/snapshot/name.ts';
+import { takenAt } from '../../src/core/snapshot/name.ts';
 import { Bucket } from '../support/catalog/bucket.ts';
 import { ProgramHost, stopDaemon } from '../support/catalog/program-host.ts';
 import { WebReceiver } from '../support/fakes/web-receiver.ts';

@@ -13,9 +13,9 @@ import {
 } from '../../configuration/load.ts';
 import { envFileOf } from '../../configuration/parse/layers.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
+import type { DriverDefinition } from '../../core/storage/contract.ts';
+import { DRIVERS } from '../../drivers/drivers.ts';
 import { SnapshotError } from '../../errors.ts';
-import type { DriverDefinition } from '../../storage/contract.ts';
-import { DRIVERS } from '../../storage/drivers/drivers.ts';
 import {
   CONFIG_PATH,
   type CommandContext,

@@ -5,10 +5,10 @@
 
 import * as v from 'valibot';
 import { Count, DateString, FaultSchema, type Parsed } from '../../base/schema.ts';
-import { ClusterStateSchema } from '../../cluster/state/cluster-state.ts';
+import { ClusterStateSchema } from '../../core/cluster/state/cluster-state.ts';
+import { ManifestSchema } from '../../core/snapshot/manifest.ts';
+import { LastDrillSchema } from '../../core/storage/snapshots/markers.ts';
 import { ProblemSchema } from '../../monitoring/problems/problem.ts';
-import { ManifestSchema } from '../../snapshot/manifest.ts';
-import { LastDrillSchema } from '../../storage/snapshots/markers.ts';
 
 export interface DaemonRequest<Response> {
   readonly method: 'GET' | 'POST';

@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
 import type { Log } from '../../base/log.ts';
+import type { ClusterConfiguration } from '../../configuration/load.ts';
 import {
   logNotStored,
   logOutdatedAlias,
@@ -8,10 +9,9 @@ import {
   logSkippedRun,
   logStored,
   logUnprotected,
-} from '../../cluster/jobs/run-log.ts';
-import { addressOf } from '../../cluster/open.ts';
-import type { ClusterConfiguration } from '../../configuration/load.ts';
+} from '../../core/cluster/jobs/run-log.ts';
 import { formatMessage, ignoreCodes, partsOf } from '../../errors.ts';
+import { addressOf } from '../../open-cluster.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { CommandContext } from '../context.ts';
 import { askDaemonForSnapshot } from './ask-daemon.ts';

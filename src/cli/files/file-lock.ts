@@ -2,7 +2,7 @@ import { basename, dirname } from 'node:path';
 import type { Log } from '../../base/log.ts';
 import { pause } from '../../base/time/clock.ts';
 import { HOUR_MS } from '../../base/units.ts';
-import { type Lock, lock } from '../../cluster/lock.ts';
+import { type Lock, lock } from '../../core/cluster/lock.ts';
 import { hasCode, ignoreCodes, SnapshotError, throwIfAborted } from '../../errors.ts';
 import { type CommandContext, writesLog } from '../context.ts';
 

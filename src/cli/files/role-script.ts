@@ -1,6 +1,6 @@
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { PRIVATE_DIRECTORY } from '../../configuration/service.ts';
-import type { CanaryPath } from '../../vault/canary.ts';
+import type { CanaryPath } from '../../core/vault/canary.ts';
 
 interface RoleScriptInput {
   readonly url: string;

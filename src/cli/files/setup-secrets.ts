@@ -4,7 +4,7 @@
 import { parseEnv } from 'node:util';
 import { SnapshotError } from '../../errors.ts';
 import type { CommandContext } from '../context.ts';
-import { withHiddenInput } from '../recovery/prompts.ts';
+import { withHiddenInput } from '../prompts.ts';
 
 interface Question {
   readonly label: string;

@@ -1,8 +1,8 @@
 import { SnapshotError } from '../../errors.ts';
 import type { ChooseChange } from '../../recovery/secrets/search/plan.ts';
 import type { CommandContext } from '../context.ts';
+import { askOperator } from '../prompts.ts';
 import { printNotice } from '../render/print.ts';
-import { askOperator } from './prompts.ts';
 
 const MAX_ATTEMPTS = 3;
 

@@ -2,19 +2,19 @@
 // that open a snapshot. If it is known, the prompt ends by itself. Otherwise, an empty line ends it.
 
 import type { Secret } from '../../base/secret.ts';
+import { parseSeal, RECOVERY_CONFIG_KEY } from '../../core/snapshot/archive/archive-contents.ts';
 import { tryOrUndefined } from '../../errors.ts';
-import type { SealedSnapshot } from '../../recovery/recovery.ts';
-import { parseSeal, RECOVERY_CONFIG_KEY } from '../../snapshot/archive/archive-contents.ts';
 import {
   decodeUnsealKey,
   distinctShares,
   openBarrier,
   type SealedArchive,
-} from '../../snapshot/barrier/barrier.ts';
-import type { EmergencyKit, UnsealKeys } from '../../snapshot/barrier/emergency-kit.ts';
+} from '../../recovery/barrier/barrier.ts';
+import type { EmergencyKit, UnsealKeys } from '../../recovery/barrier/emergency-kit.ts';
+import type { SealedSnapshot } from '../../recovery/recovery.ts';
 import type { CommandContext } from '../context.ts';
+import { withHiddenInput } from '../prompts.ts';
 import { printNotice } from '../render/print.ts';
-import { withHiddenInput } from './prompts.ts';
 import { splitIntoKeys } from './read-keys.ts';
 
 /**

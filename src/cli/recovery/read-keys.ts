@@ -3,8 +3,8 @@ import { unlessAborted } from '../../base/async/timeout.ts';
 import { Secret, type SecretSource } from '../../base/secret.ts';
 import { fileSecret } from '../../configuration/local-secrets.ts';
 import { SnapshotError, toExpectedError } from '../../errors.ts';
-import { decodeUnsealKey } from '../../snapshot/barrier/barrier.ts';
-import { type EmergencyKit, parseKit, type UnsealKeys } from '../../snapshot/barrier/emergency-kit.ts';
+import { decodeUnsealKey } from '../../recovery/barrier/barrier.ts';
+import { type EmergencyKit, parseKit, type UnsealKeys } from '../../recovery/barrier/emergency-kit.ts';
 import type { CommandContext } from '../context.ts';
 
 /** What a command does if it was given no keys: ask for them on the terminal, or continue without them. */

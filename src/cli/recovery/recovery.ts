@@ -11,23 +11,23 @@
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 
 import type { Host } from '../../base/host.ts';
-import { openDestinations } from '../../cluster/open.ts';
-import { readSavedMemories, type SavedMemories } from '../../cluster/state/saved-memories.ts';
 import { type ClusterConfiguration, findWorldReadableSecrets } from '../../configuration/load.ts';
 import { findStateDirectory } from '../../configuration/state-directory.ts';
+import { readSavedMemories, type SavedMemories } from '../../core/cluster/state/saved-memories.ts';
+import { processesOf } from '../../core/snapshot/leftover.ts';
+import { SpoolDirectory } from '../../core/snapshot/spool.ts';
+import type { DriverDefinition } from '../../core/storage/contract.ts';
+import { lazily } from '../../core/storage/storage.ts';
 import type { SnapshotError } from '../../errors.ts';
+import { openDestinations } from '../../open-cluster.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
-import { processesOf } from '../../snapshot/leftover.ts';
-import { SpoolDirectory } from '../../snapshot/spool.ts';
-import type { DriverDefinition } from '../../storage/contract.ts';
-import { lazily } from '../../storage/storage.ts';
 import { selectNamed } from '../clusters/clusters.ts';
 import type { CommandContext } from '../context.ts';
 import { listDaemonDirectories } from '../daemon-client/ask-daemon.ts';
+import { confirm } from '../prompts.ts';
 import { printNotice } from '../render/print.ts';
 import { formatCommandFor } from './format-command.ts';
 import { askForKeys } from './key-prompt.ts';
-import { confirm } from './prompts.ts';
 import { readKeys, type WhenKeysAreMissing } from './read-keys.ts';
 
 /**

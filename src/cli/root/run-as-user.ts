@@ -15,8 +15,8 @@ import {
 import { mightContainSecret } from '../../configuration/parse/apply-variables.ts';
 import { findOldUnitDirectory } from '../../configuration/service.ts';
 import { prepareStateDirectoryFor } from '../../configuration/state-directory.ts';
+import { DRIVERS } from '../../drivers/drivers.ts';
 import { SnapshotError } from '../../errors.ts';
-import { DRIVERS } from '../../storage/drivers/drivers.ts';
 
 /** The variables of root that the other user gets, because they are not secret. */
 const PUBLIC_VARIABLES = [

@@ -26,7 +26,7 @@ const WITH_PASSWORD = {
   isForHumans: true,
 } as const;
 
-/** The choices for `vault_auth_method`. `vault/auth/auth-methods.ts` implements them. */
+/** The choices for `vault_auth_method`. `core/vault/auth/auth-methods.ts` implements them. */
 export const AUTH_METHOD_RULES = {
   approle: { requiredKeys: ['role_id'], hasLockout: true },
   k8s: WITH_ROLE,

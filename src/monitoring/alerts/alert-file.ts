@@ -2,9 +2,9 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import type { Log } from '../../base/log.ts';
 import type { Parsed } from '../../base/schema.ts';
-import type { OwnerKind, StateDirectory } from '../../cluster/state/ownership.ts';
-import { SavedFile } from '../../cluster/state/saved-file.ts';
-import type { LeftoverOwner } from '../../snapshot/leftover.ts';
+import type { OwnerKind, StateDirectory } from '../../core/cluster/state/ownership.ts';
+import { SavedFile } from '../../core/cluster/state/saved-file.ts';
+import type { LeftoverOwner } from '../../core/snapshot/leftover.ts';
 import { OpenAlertSchema } from './compare-alerts.ts';
 
 /** The unresolved alerts of each target, by the target's ID. */

@@ -13,7 +13,7 @@
 // first, so the public ID stays the same, too. The format of the public ID must not change: webhooks get it
 // in `ids`, and PagerDuty as the `dedup_key`. `publicIdOf` is in `message.ts`.
 
-import type { ClusterState } from '../../cluster/state/cluster-state.ts';
+import type { ClusterState } from '../../core/cluster/state/cluster-state.ts';
 import { formatSharedFix } from '../problems/fix.ts';
 import type { Problem } from '../problems/problem.ts';
 import { runChecks, toProblem } from '../problems/problems.ts';

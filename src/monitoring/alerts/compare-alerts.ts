@@ -8,8 +8,8 @@
 import * as v from 'valibot';
 import { DateString, type Parsed } from '../../base/schema.ts';
 import { DAY_MS } from '../../base/units.ts';
-import type { ClusterState, DestinationState, JobState } from '../../cluster/state/cluster-state.ts';
-import { isDamage } from '../../storage/snapshots/markers.ts';
+import type { ClusterState, DestinationState, JobState } from '../../core/cluster/state/cluster-state.ts';
+import { isDamage } from '../../core/storage/snapshots/markers.ts';
 import { findSeriousLosses } from '../problems/destination-problems.ts';
 import { visibleDestinations } from '../problems/reporter.ts';
 import { rulesOfTopic } from '../problems/topics.ts';

@@ -3,7 +3,7 @@ import type { Parsed } from '../../base/schema.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
 import { formatCount, formatTime } from '../../base/units.ts';
 import { linkTo } from '../../base/version.ts';
-import { ClusterStateSchema, type Time } from '../../cluster/state/cluster-state.ts';
+import { ClusterStateSchema, type Time } from '../../core/cluster/state/cluster-state.ts';
 import { formatRemainder, listNames, ProblemSchema, sentenceOf } from '../problems/problem.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 

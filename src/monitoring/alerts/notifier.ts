@@ -20,7 +20,7 @@ import {
   NEVER_RUN,
   type Time,
   toFailure,
-} from '../../cluster/state/cluster-state.ts';
+} from '../../core/cluster/state/cluster-state.ts';
 import { toSnapshotError } from '../../errors.ts';
 import { countsAsFailure, sentenceOf } from '../problems/problem.ts';
 import { reportsForCluster } from '../problems/reporter.ts';

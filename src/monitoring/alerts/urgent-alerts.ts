@@ -8,8 +8,8 @@
 // On a busy host, a state can be old, and the snapshot that it lacks might have arrived long ago.
 
 import { MINUTE_MS } from '../../base/units.ts';
-import { isOverdue } from '../../cluster/due.ts';
-import type { ClusterState } from '../../cluster/state/cluster-state.ts';
+import { isOverdue } from '../../core/cluster/due.ts';
+import type { ClusterState } from '../../core/cluster/state/cluster-state.ts';
 import { visibleDestinations } from '../problems/reporter.ts';
 import { findAlerts, localKeyOf } from './cluster-alerts.ts';
 import type { Alert } from './message.ts';

@@ -5,10 +5,10 @@
 import { hash } from 'node:crypto';
 import { DAY_MS, formatBytes, formatCount, formatDuration, formatTime } from '../../base/units.ts';
 import { COMMIT, VERSION } from '../../base/version.ts';
-import { lastSnapshot } from '../../cluster/due.ts';
-import { type ClusterState, latestDrill, type Time, toTime } from '../../cluster/state/cluster-state.ts';
-import { describeUnknownContents } from '../../snapshot/archive/unknown-contents.ts';
-import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import { lastSnapshot } from '../../core/cluster/due.ts';
+import { type ClusterState, latestDrill, type Time, toTime } from '../../core/cluster/state/cluster-state.ts';
+import { describeUnknownContents } from '../../core/snapshot/archive/unknown-contents.ts';
+import type { StoredSnapshot } from '../../core/snapshot/stored-snapshot.ts';
 import { type Problem, sentenceOf } from '../problems/problem.ts';
 import { type ClusterSummary, summarizeCluster } from '../problems/problems.ts';
 import { destinationRows } from '../status.ts';

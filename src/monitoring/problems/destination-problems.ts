@@ -2,20 +2,20 @@
 // the catalog has recorded.
 
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
-import { describeSign, hasTooManyBreaks } from '../../catalog/breaks.ts';
-import { findExemptFromExpiry } from '../../catalog/catalog.ts';
-import { describeMassDeletions, type MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
-import { selectRepeatedDeletions } from '../../catalog/mass-deletion/incidents.ts';
-import { findingsOf } from '../../catalog/memory.ts';
+import { describeSign, hasTooManyBreaks } from '../../core/catalog/breaks.ts';
+import { findExemptFromExpiry } from '../../core/catalog/catalog.ts';
+import { describeMassDeletions, type MassDeletion } from '../../core/catalog/mass-deletion/compare-counts.ts';
+import { selectRepeatedDeletions } from '../../core/catalog/mass-deletion/incidents.ts';
+import { findingsOf } from '../../core/catalog/memory.ts';
 import {
   type ClusterState,
   type DestinationState,
   type Time,
   toTime,
-} from '../../cluster/state/cluster-state.ts';
+} from '../../core/cluster/state/cluster-state.ts';
+import { isDrillRecord, timeOfFile } from '../../core/snapshot/name.ts';
+import { findRestores, type StoredSnapshot } from '../../core/snapshot/stored-snapshot.ts';
 import { type Advice, advise, cli } from '../../errors.ts';
-import { isDrillRecord, timeOfFile } from '../../snapshot/name.ts';
-import { findRestores, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { addRetry, withRetrySteps } from './fix.ts';
 import {
   acceptCommand,
@@ -53,7 +53,7 @@ export function* checkDestinationContents(
 
 /**
  * Reports the snapshots and restore drill records that the catalog expects, but that the last listing did not
- * find. `catalog/view.ts` decides which files count as missing.
+ * find. `core/catalog/view.ts` decides which files count as missing.
  */
 function* checkMissing(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
   const { name, missing, missing_since: since = destination.since } = destination;

@@ -4,7 +4,7 @@
 // remaining steps. `test/e2e/fixes/` tests each fix by following it.
 
 import { toShellWord } from '../../base/text/shell-word.ts';
-import type { ClusterState, Failure } from '../../cluster/state/cluster-state.ts';
+import type { ClusterState, Failure } from '../../core/cluster/state/cluster-state.ts';
 import { type Advice, advise, cli, formatAdvice } from '../../errors.ts';
 import { type Cause, toCause } from './problem.ts';
 

@@ -1,7 +1,7 @@
 // Finds problems in the results of jobs other than taking snapshots, and in the process around them.
 
-import { lastSnapshot } from '../../cluster/due.ts';
-import type { JobName } from '../../cluster/jobs/job.ts';
+import { lastSnapshot } from '../../core/cluster/due.ts';
+import type { JobName } from '../../core/cluster/jobs/job.ts';
 import {
   type CanaryStep,
   type ClusterState,
@@ -11,8 +11,7 @@ import {
   latestDrill,
   NEVER_RUN,
   toFailure,
-} from '../../cluster/state/cluster-state.ts';
-import { advise, cli, meaningOf } from '../../errors.ts';
+} from '../../core/cluster/state/cluster-state.ts';
 import {
   type DataAccess,
   dataAccessOf,
@@ -20,7 +19,8 @@ import {
   isDamage,
   isSnapshotAtFault,
   type LastDrill,
-} from '../../storage/snapshots/markers.ts';
+} from '../../core/storage/snapshots/markers.ts';
+import { advise, cli, meaningOf } from '../../errors.ts';
 import { addReload, type RetryCommand, withRetrySteps } from './fix.ts';
 import { type Cause, draftProblem, type ProblemDraft, toCause } from './problem.ts';
 import type { Topic } from './topics.ts';

@@ -2,12 +2,12 @@
 // at another destination, at the former location, or among the older versions in a bucket.
 
 import { toShellWord } from '../../base/text/shell-word.ts';
-import type { Acceptable } from '../../catalog/accept.ts';
-import type { ClusterState, DestinationState } from '../../cluster/state/cluster-state.ts';
+import type { Acceptable } from '../../core/catalog/accept.ts';
+import type { ClusterState, DestinationState } from '../../core/cluster/state/cluster-state.ts';
+import { takenAt } from '../../core/snapshot/name.ts';
+import type { StoredSnapshot } from '../../core/snapshot/stored-snapshot.ts';
+import { findDriver } from '../../drivers/drivers.ts';
 import { type Advice, advise, cli } from '../../errors.ts';
-import { takenAt } from '../../snapshot/name.ts';
-import type { StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
-import { findDriver } from '../../storage/drivers/drivers.ts';
 import { addReload } from './fix.ts';
 import { hasUnrelatedCatalog } from './reporter.ts';
 

@@ -1,8 +1,8 @@
 import { formatDuration, formatTime, MINUTE_MS } from '../../base/units.ts';
-import { describeRetainDifference } from '../../cluster/lower-retain.ts';
-import { type ClusterState, toFailure } from '../../cluster/state/cluster-state.ts';
+import { describeRetainDifference } from '../../core/cluster/lower-retain.ts';
+import { type ClusterState, toFailure } from '../../core/cluster/state/cluster-state.ts';
+import { CREDENTIAL_NAMES, needsAttention, toCredentialError } from '../../core/vault/auth/expiry.ts';
 import { advise, cli } from '../../errors.ts';
-import { CREDENTIAL_NAMES, needsAttention, toCredentialError } from '../../vault/auth/expiry.ts';
 import { addReload, addRetry, withRetrySteps } from './fix.ts';
 import { draftProblem, type ProblemDraft } from './problem.ts';
 

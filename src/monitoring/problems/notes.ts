@@ -1,13 +1,20 @@
 import { formatTime } from '../../base/units.ts';
-import { BREAK_WINDOW_MS, describeSign, hasTooManyBreaks, recentBreaks } from '../../catalog/breaks.ts';
-import { findingsOf } from '../../catalog/memory.ts';
-import { lastSnapshot } from '../../cluster/due.ts';
-import { describeStart } from '../../cluster/lower-retain.ts';
-import { type ClusterState, type DestinationState, latestDrill } from '../../cluster/state/cluster-state.ts';
 import { describePolicy } from '../../configuration/keys/retention.ts';
+import { BREAK_WINDOW_MS, describeSign, hasTooManyBreaks, recentBreaks } from '../../core/catalog/breaks.ts';
+import { findingsOf } from '../../core/catalog/memory.ts';
+import { lastSnapshot } from '../../core/cluster/due.ts';
+import { describeStart } from '../../core/cluster/lower-retain.ts';
+import {
+  type ClusterState,
+  type DestinationState,
+  latestDrill,
+} from '../../core/cluster/state/cluster-state.ts';
+import {
+  describeUnknownContents,
+  UNKNOWN_CONTENTS_ADVICE,
+} from '../../core/snapshot/archive/unknown-contents.ts';
+import { timeOfFile } from '../../core/snapshot/name.ts';
 import { cli } from '../../errors.ts';
-import { describeUnknownContents, UNKNOWN_CONTENTS_ADVICE } from '../../snapshot/archive/unknown-contents.ts';
-import { timeOfFile } from '../../snapshot/name.ts';
 import { formatFix } from './fix.ts';
 
 /** Says why destinations keep more snapshots than the setting `retain` asks for. That is no problem. */

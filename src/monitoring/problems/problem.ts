@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import { DateString, ErrorCodeSchema, type Parsed } from '../../base/schema.ts';
 import { formatCount } from '../../base/units.ts';
-import type { Failure } from '../../cluster/state/cluster-state.ts';
+import type { Failure } from '../../core/cluster/state/cluster-state.ts';
 import { type Advice, type ErrorParts, formatMessage, partsOf } from '../../errors.ts';
 import type { Topic } from './topics.ts';
 

@@ -1,6 +1,6 @@
 // This folder finds the *problems* of a cluster: what is wrong, and how to fix it. It does no I/O, and only
-// reads the `ClusterState`. For example, `catalog/view.ts` notices that a snapshot is missing,
-// `cluster/state/refresh-state.ts` puts that into the state, and this folder turns it into a problem.
+// reads the `ClusterState`. For example, `core/catalog/view.ts` notices that a snapshot is missing,
+// `core/cluster/state/refresh-state.ts` puts that into the state, and this folder turns it into a problem.
 //
 // - This file runs all checks. `problem.ts` defines what they return.
 // - `snapshot-problems.ts` checks that new snapshots arrive. `destination-problems.ts` checks the stored
@@ -11,8 +11,8 @@
 // - `notes.ts` writes the lines of the status that are not problems.
 
 import { formatCount, formatDuration } from '../../base/units.ts';
-import { lastSnapshot } from '../../cluster/due.ts';
-import type { ClusterState } from '../../cluster/state/cluster-state.ts';
+import { lastSnapshot } from '../../core/cluster/due.ts';
+import type { ClusterState } from '../../core/cluster/state/cluster-state.ts';
 import { checkDestinationContents, checkMassDeletions } from './destination-problems.ts';
 import { formatFix } from './fix.ts';
 import { checkCanaryWrites, checkDrill, checkJobs, checkProcess } from './job-problems.ts';

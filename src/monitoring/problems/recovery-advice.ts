@@ -2,8 +2,8 @@
 // it runs without a terminal. It only adds what is missing, so the order matters: the latest values come first.
 
 import { toShellWord } from '../../base/text/shell-word.ts';
-import type { MassDeletion } from '../../catalog/mass-deletion/compare-counts.ts';
-import type { ClusterState } from '../../cluster/state/cluster-state.ts';
+import type { MassDeletion } from '../../core/catalog/mass-deletion/compare-counts.ts';
+import type { ClusterState } from '../../core/cluster/state/cluster-state.ts';
 import { type Advice, advise, cli } from '../../errors.ts';
 import { MAX_LISTED_NAMES } from './problem.ts';
 

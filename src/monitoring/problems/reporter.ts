@@ -9,9 +9,9 @@
 //   it cannot know that files are missing.
 
 import { DAY_MS } from '../../base/units.ts';
-import { findingsOf } from '../../catalog/memory.ts';
-import { isOverdue, lastSnapshot } from '../../cluster/due.ts';
-import type { ClusterState, DestinationState, Time } from '../../cluster/state/cluster-state.ts';
+import { findingsOf } from '../../core/catalog/memory.ts';
+import { isOverdue, lastSnapshot } from '../../core/cluster/due.ts';
+import type { ClusterState, DestinationState, Time } from '../../core/cluster/state/cluster-state.ts';
 import type { Problem } from './problem.ts';
 import { rulesOfTopic } from './topics.ts';
 

@@ -1,6 +1,6 @@
 import { formatTime } from '../../base/units.ts';
-import { isOverdue, lastSnapshot } from '../../cluster/due.ts';
-import type { ClusterState, DestinationState, Failure } from '../../cluster/state/cluster-state.ts';
+import { isOverdue, lastSnapshot } from '../../core/cluster/due.ts';
+import type { ClusterState, DestinationState, Failure } from '../../core/cluster/state/cluster-state.ts';
 import { advise, cli, meaningOf } from '../../errors.ts';
 import { withRetrySteps } from './fix.ts';
 import { type Cause, draftProblem, type ProblemDraft } from './problem.ts';

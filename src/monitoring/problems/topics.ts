@@ -2,7 +2,7 @@
 // file has the alerting rules of each topic. The names are public, because receivers route alerts by them.
 
 import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
-import type { JobName } from '../../cluster/jobs/job.ts';
+import type { JobName } from '../../core/cluster/jobs/job.ts';
 
 export interface TopicRules {
   /**

@@ -14,17 +14,17 @@ import { NEVER_ABORTED } from '../../base/async/timeout.ts';
 import type { Progress } from '../../base/progress.ts';
 import type { Secret } from '../../base/secret.ts';
 import { pause, poll, systemClock, trackDuration } from '../../base/time/clock.ts';
+import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
+import * as api from '../../core/vault/api.ts';
+import { hasCondition } from '../../core/vault/errors.ts';
 import { ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors.ts';
-import type { ClusterFacts } from '../../snapshot/manifest.ts';
-import * as api from '../../vault/api.ts';
-import { hasCondition } from '../../vault/errors.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import {
   extraTimeMsFor,
   findSourceVersions,
   isOlderVersion,
   type RecoveryServer,
 } from '../recovery-server.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import { findLeadingNode } from './peers.ts';
 import {
   createProgressFile,

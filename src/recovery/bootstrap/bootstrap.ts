@@ -14,15 +14,15 @@
 
 import { existsSync } from 'node:fs';
 import { HOUR_MS } from '../../base/units.ts';
+import type { SealStatus } from '../../core/vault/api.ts';
+import { connect, parseAddress } from '../../core/vault/http/server.ts';
+import { thisHost } from '../../core/vault/leader.ts';
 import { ignoreFailure, LOST_QUORUM_ADVICE, SnapshotError } from '../../errors.ts';
-import type { SealStatus } from '../../vault/api.ts';
-import { connect, parseAddress } from '../../vault/http/server.ts';
-import { thisHost } from '../../vault/leader.ts';
+import { withSnapshot } from '../../selection/choose.ts';
+import { readTimeline } from '../../selection/read-timeline.ts';
+import { listClusterIds } from '../../selection/timeline.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
-import { withSnapshot } from '../select/choose.ts';
-import { readTimeline } from '../select/read-timeline.ts';
-import { listClusterIds } from '../select/timeline.ts';
 import { confirmFirstPeer, findPeerByHostname, hasActiveLeader } from './peers.ts';
 import { progressFilePath } from './progress-file.ts';
 import {

@@ -3,10 +3,10 @@
 // only does so after all other nodes have reported that they are empty.
 
 import { poll } from '../../base/time/clock.ts';
+import * as api from '../../core/vault/api.ts';
+import { parseAddress } from '../../core/vault/http/server.ts';
+import { ELECTION_POLLING, locateHost, type Network } from '../../core/vault/leader.ts';
 import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
-import * as api from '../../vault/api.ts';
-import { parseAddress } from '../../vault/http/server.ts';
-import { ELECTION_POLLING, locateHost, type Network } from '../../vault/leader.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 
 /**

@@ -4,25 +4,25 @@
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { toShellWord } from '../../base/text/shell-word.ts';
-import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import {
   isLegacyShamir,
   SEAL_CONFIG_KEY,
   WRAPPED_ROOT_KEY,
-} from '../../snapshot/archive/archive-contents.ts';
-import { hasUnknownSeal } from '../../snapshot/archive/unknown-contents.ts';
-import { openBarrier } from '../../snapshot/barrier/barrier.ts';
-import { locateFolder } from '../../storage/snapshots/folder.ts';
+} from '../../core/snapshot/archive/archive-contents.ts';
+import { hasUnknownSeal } from '../../core/snapshot/archive/unknown-contents.ts';
+import { locateFolder } from '../../core/storage/snapshots/folder.ts';
+import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import type { SnapshotSelector } from '../../selection/candidates.ts';
+import { withSnapshot } from '../../selection/choose.ts';
+import type { Purpose } from '../../selection/decide.ts';
+import { findDeletionWarning } from '../../selection/deletion-warning.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
+import { readTimeline } from '../../selection/read-timeline.ts';
+import { openBarrier } from '../barrier/barrier.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import { REKEY_ADVICE, type RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
 import { tryConnect } from '../sandbox/require-isolation.ts';
-import type { SnapshotSelector } from '../select/candidates.ts';
-import { withSnapshot } from '../select/choose.ts';
-import type { Purpose } from '../select/decide.ts';
-import { findDeletionWarning } from '../select/deletion-warning.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
-import { readTimeline } from '../select/read-timeline.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import {
   bootstrapServer,

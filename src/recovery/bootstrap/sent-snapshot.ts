@@ -6,7 +6,7 @@ import { readFile, rm, writeFile } from 'node:fs/promises';
 import * as v from 'valibot';
 import { ignoreMissing } from '../../base/file-system.ts';
 import { type Parsed, parseJson, tryParse } from '../../base/schema.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 
 /** Snapshots are compared by their hash, because a file or a static name can get new contents. */
 const SentSnapshotSchema = v.object({ name: v.string(), sha256: v.string() });

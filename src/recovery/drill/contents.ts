@@ -6,18 +6,18 @@ import { fieldOf } from '../../base/fields.ts';
 import type { Note } from '../../base/note.ts';
 import { JsonObject, parseJson, tryParse } from '../../base/schema.ts';
 import type { Secret } from '../../base/secret.ts';
+import { isSavedByRecovery } from '../../core/snapshot/manifest.ts';
+import { KeyListResponse } from '../../core/vault/api.ts';
+import { type CanaryPath, readCanary, withCanaryNamespace } from '../../core/vault/canary.ts';
+import { parseResponse } from '../../core/vault/errors.ts';
+import { isSafeName, requestPath } from '../../core/vault/http/request-path.ts';
+import type { VaultRequest } from '../../core/vault/http/server.ts';
 import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
-import { findSealedNamespace } from '../../snapshot/barrier/sealed-namespaces.ts';
-import { SecretReader } from '../../snapshot/barrier/secret-reader.ts';
-import { isSavedByRecovery } from '../../snapshot/manifest.ts';
-import { KeyListResponse } from '../../vault/api.ts';
-import { type CanaryPath, readCanary, withCanaryNamespace } from '../../vault/canary.ts';
-import { parseResponse } from '../../vault/errors.ts';
-import { isSafeName, requestPath } from '../../vault/http/request-path.ts';
-import type { VaultRequest } from '../../vault/http/server.ts';
+import { passRecords, type Snapshot } from '../../selection/read-snapshot.ts';
+import { findSealedNamespace } from '../barrier/sealed-namespaces.ts';
+import { SecretReader } from '../barrier/secret-reader.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
-import { passRecords, type Snapshot } from '../select/read-snapshot.ts';
 
 /**
  * Reading the canary is retried for this long, because a KV v2 engine is not ready right after a server

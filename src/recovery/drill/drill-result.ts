@@ -3,9 +3,9 @@
 // "drill status" in its field `latest`, which is what `status` and alerts show on every node from then on.
 
 import type { Host } from '../../base/host.ts';
-import type { Destination } from '../../cluster/cluster.ts';
-import { type SnapshotError, toExpectedError } from '../../errors.ts';
-import { drillRecordName } from '../../snapshot/name.ts';
+import { writeHostLog } from '../../base/host-log.ts';
+import type { Destination } from '../../core/cluster/cluster.ts';
+import { drillRecordName } from '../../core/snapshot/name.ts';
 import {
   type DataAccess,
   type DrillRecord,
@@ -13,18 +13,18 @@ import {
   isSnapshotAtFault,
   type LastDrill,
   makeTestResult,
-} from '../../storage/snapshots/markers.ts';
+} from '../../core/storage/snapshots/markers.ts';
 import {
   listDrills,
   readLatestDrill,
   type StoredDrill,
   storeDrill,
-} from '../../storage/snapshots/results.ts';
-import { thisHost } from '../../vault/leader.ts';
-import { writeHostLog } from '../host-log.ts';
+} from '../../core/storage/snapshots/results.ts';
+import { thisHost } from '../../core/vault/leader.ts';
+import { type SnapshotError, toExpectedError } from '../../errors.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import type { AgeLimit } from './stale-data.ts';
 
 /** What an isolated server has shown about a snapshot. These fields appear in the output of `drill`. */

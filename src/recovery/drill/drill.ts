@@ -10,19 +10,19 @@
 // - drill-result.ts stores the record.
 
 import { type Note, toDestinationNote, toNote } from '../../base/note.ts';
-import type { Destination } from '../../cluster/cluster.ts';
 import { authMethodOf } from '../../configuration/login.ts';
+import type { Destination } from '../../core/cluster/cluster.ts';
+import { UNKNOWN_CONTENTS_ADVICE } from '../../core/snapshot/archive/unknown-contents.ts';
+import { type DataAccess, isDamage } from '../../core/storage/snapshots/markers.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
-import { UNKNOWN_CONTENTS_ADVICE } from '../../snapshot/archive/unknown-contents.ts';
-import { type DataAccess, isDamage } from '../../storage/snapshots/markers.ts';
+import type { SnapshotSelector } from '../../selection/candidates.ts';
+import { withSnapshot } from '../../selection/choose.ts';
+import type { GapKind } from '../../selection/decide.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
+import type { WalkRequest } from '../../selection/timeline-walk.ts';
 import type { Recovery } from '../recovery.ts';
 import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { checkIsolatedServer, withOpenedSnapshot } from '../sandbox/sandbox.ts';
-import type { SnapshotSelector } from '../select/candidates.ts';
-import { withSnapshot } from '../select/choose.ts';
-import type { GapKind } from '../select/decide.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
-import type { WalkRequest } from '../select/timeline-walk.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';

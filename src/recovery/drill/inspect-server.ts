@@ -1,9 +1,9 @@
 import { type Note, toNote } from '../../base/note.ts';
 import type { Secret } from '../../base/secret.ts';
 import { hasCode, toExpectedError } from '../../errors.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import {
   checkCanary,
   checkMounts,

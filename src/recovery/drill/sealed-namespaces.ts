@@ -3,8 +3,8 @@
 // because the snapshot is healthy.
 
 import type { Note } from '../../base/note.ts';
-import { findSealedNamespace, formatUnsealCommand } from '../../snapshot/barrier/sealed-namespaces.ts';
-import { type CanaryPath, withCanaryNamespace } from '../../vault/canary.ts';
+import { type CanaryPath, withCanaryNamespace } from '../../core/vault/canary.ts';
+import { findSealedNamespace, formatUnsealCommand } from '../barrier/sealed-namespaces.ts';
 
 export function describeUncheckedNamespace(namespace: string): Note {
   return {

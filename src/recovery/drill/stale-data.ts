@@ -1,6 +1,6 @@
 import { nextTime, type ScheduleRule } from '../../base/time/schedule.ts';
 import { DAY_MS, formatDuration, formatTime } from '../../base/units.ts';
-import { graceMs } from '../../cluster/due.ts';
+import { graceMs } from '../../core/cluster/due.ts';
 import { SnapshotError } from '../../errors.ts';
 
 /** What decides how old the data in a drill can be. */

@@ -3,12 +3,12 @@
 // either passes, refuses the restore, or names a risk that the operator can accept in a terminal.
 
 import { formatCount, formatDuration, HOUR_MS } from '../../base/units.ts';
+import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
 import { type ErrorCode, SnapshotError } from '../../errors.ts';
-import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
 import { findSourceVersions, isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
 import { readCapabilities } from '../secrets/read-capabilities.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import { describeOtherCluster, type RestoreTarget } from './target.ts';
 
 export interface Guard {

@@ -9,18 +9,18 @@
 import { Secret } from '../../base/secret.ts';
 import { pause, systemClock, trackDuration } from '../../base/time/clock.ts';
 import { MINUTE_MS } from '../../base/units.ts';
+import type { Manifest } from '../../core/snapshot/manifest.ts';
+import * as api from '../../core/vault/api.ts';
+import { findRestoreEvidence } from '../../core/vault/canary.ts';
+import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
+import { hasCondition } from '../../core/vault/errors.ts';
+import type { VaultRequest } from '../../core/vault/http/server.ts';
 import { hasCode, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
-import type { Manifest } from '../../snapshot/manifest.ts';
-import * as api from '../../vault/api.ts';
-import { findRestoreEvidence } from '../../vault/canary.ts';
-import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
-import { hasCondition } from '../../vault/errors.ts';
-import type { VaultRequest } from '../../vault/http/server.ts';
-import { findEngine } from '../../vault/kv.ts';
-import { withCanaryAccess } from '../live-canary.ts';
+import { withCanaryAccess } from '../../selection/live-canary.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
+import { findEngine } from '../secrets/kv.ts';
 import type { RestoreTarget } from './target.ts';
 
 export interface ProofToken {

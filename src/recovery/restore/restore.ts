@@ -6,24 +6,24 @@
 // - safety-snapshot.ts saves the cluster's current state, so that the restore can be undone.
 // - replace.ts sends the snapshot, and finds out whether the cluster has applied it.
 
+import { writeAuditLog } from '../../base/host-log.ts';
 import { type Note, toNote } from '../../base/note.ts';
 import { literalSecret, type Secret } from '../../base/secret.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { poll, systemClock } from '../../base/time/clock.ts';
 import { DAY_MS, MINUTE_MS } from '../../base/units.ts';
+import { type ArchiveSummary, verifyArchive } from '../../core/snapshot/archive/archive.ts';
+import type { Manifest, ManualSnapshot } from '../../core/snapshot/manifest.ts';
+import { SNAPSHOT_API_PATH } from '../../core/vault/errors.ts';
+import { connectLeader } from '../../core/vault/leader.ts';
 import { ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
-import { type ArchiveSummary, verifyArchive } from '../../snapshot/archive/archive.ts';
-import type { Manifest, ManualSnapshot } from '../../snapshot/manifest.ts';
-import { SNAPSHOT_API_PATH } from '../../vault/errors.ts';
-import { connectLeader } from '../../vault/leader.ts';
-import { writeAuditLog } from '../host-log.ts';
+import type { SnapshotSelector } from '../../selection/candidates.ts';
+import { withSnapshot } from '../../selection/choose.ts';
+import { findDeletionWarning } from '../../selection/deletion-warning.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { confirmOrThrow, lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { confirmThreshold, type ThresholdRules } from '../secrets/threshold.ts';
-import type { SnapshotSelector } from '../select/candidates.ts';
-import { withSnapshot } from '../select/choose.ts';
-import { findDeletionWarning } from '../select/deletion-warning.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { checkGuards, confirmRisks, type Guard, requirePermission } from './guards.ts';
 import { createProofToken, replaceState } from './replace.ts';

@@ -9,8 +9,7 @@ import { joinKey } from '../../base/object-key.ts';
 import { systemClock } from '../../base/time/clock.ts';
 import { MINUTE_MS, WEEK_MS } from '../../base/units.ts';
 import type { Recipients } from '../../configuration/keys/recipients.ts';
-import { SnapshotError, toExpectedError } from '../../errors.ts';
-import { recipientsOf } from '../../snapshot/encryption.ts';
+import { recipientsOf } from '../../core/snapshot/encryption.ts';
 import {
   type KeepRequest,
   type Manifest,
@@ -19,17 +18,18 @@ import {
   makeManifest,
   NO_CANARY_NOTE,
   toKeepField,
-} from '../../snapshot/manifest.ts';
-import { nameSnapshot } from '../../snapshot/name.ts';
-import { type IncomingSnapshot, type ReceivedSnapshot, receive } from '../../snapshot/receive.ts';
-import { signManifest } from '../../snapshot/signature.ts';
-import { storeSnapshot } from '../../storage/snapshots/store-snapshot.ts';
-import type { Storage } from '../../storage/storage.ts';
-import { findLeader } from '../../vault/leader.ts';
-import { MountReader } from '../../vault/mount-reader.ts';
+} from '../../core/snapshot/manifest.ts';
+import { nameSnapshot } from '../../core/snapshot/name.ts';
+import { type IncomingSnapshot, type ReceivedSnapshot, receive } from '../../core/snapshot/receive.ts';
+import { signManifest } from '../../core/snapshot/signature.ts';
+import { storeSnapshot } from '../../core/storage/snapshots/store-snapshot.ts';
+import type { Storage } from '../../core/storage/storage.ts';
+import { findLeader } from '../../core/vault/leader.ts';
+import { MountReader } from '../../core/vault/mount-reader.ts';
+import { SnapshotError, toExpectedError } from '../../errors.ts';
+import { withSnapshot } from '../../selection/choose.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
-import { withSnapshot } from '../select/choose.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import type { RestoreTarget } from './target.ts';
 
 export interface SafetySnapshot {

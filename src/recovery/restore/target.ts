@@ -15,20 +15,20 @@
 import { isIP } from 'node:net';
 import type { Secret } from '../../base/secret.ts';
 import { pause, poll, systemClock } from '../../base/time/clock.ts';
+import type { ArchiveSummary } from '../../core/snapshot/archive/archive.ts';
+import { LOCAL_CLUSTER_KEY } from '../../core/snapshot/archive/archive-contents.ts';
+import { hasUnknownSeal } from '../../core/snapshot/archive/unknown-contents.ts';
+import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
+import * as api from '../../core/vault/api.ts';
+import { DENIED_LOOKUP } from '../../core/vault/errors.ts';
+import type { RunCommand } from '../../core/vault/http/server.ts';
+import { findLeader } from '../../core/vault/leader.ts';
 import { hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
-import type { ArchiveSummary } from '../../snapshot/archive/archive.ts';
-import { LOCAL_CLUSTER_KEY } from '../../snapshot/archive/archive-contents.ts';
-import { hasUnknownSeal } from '../../snapshot/archive/unknown-contents.ts';
-import { openBarrier } from '../../snapshot/barrier/barrier.ts';
-import type { ClusterFacts } from '../../snapshot/manifest.ts';
-import * as api from '../../vault/api.ts';
-import { DENIED_LOOKUP } from '../../vault/errors.ts';
-import type { RunCommand } from '../../vault/http/server.ts';
-import { findLeader } from '../../vault/leader.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
+import { openBarrier } from '../barrier/barrier.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 
 /** The running cluster, as it was before the restore. */
 export interface RestoreTarget {

@@ -9,9 +9,9 @@ import { explainConnectionError, toConnectionError } from '../../base/http/conne
 import { isRootProcess, requireTrustedProgram } from '../../base/users/path-owner.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
+import type { Manifest } from '../../core/snapshot/manifest.ts';
+import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
 import { reasonOf, SnapshotError } from '../../errors.ts';
-import type { Manifest } from '../../snapshot/manifest.ts';
-import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
 import {
   apiSocketPath,
   formatHostPort,

@@ -9,11 +9,11 @@
 import { createHash, hash } from 'node:crypto';
 import { pipeline } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
-import { readKey, takeRecord } from '../../snapshot/archive/archive-contents.ts';
-import { ByteReader } from '../../snapshot/archive/byte-reader.ts';
-import { damagedArchiveError } from '../../snapshot/archive/damaged-archive-error.ts';
-import { paddingOf, readSmallFile, readTarHeader, TAR_BLOCK_BYTES } from '../../snapshot/archive/tar.ts';
-import { copyChunks } from '../../snapshot/spool.ts';
+import { readKey, takeRecord } from '../../core/snapshot/archive/archive-contents.ts';
+import { ByteReader } from '../../core/snapshot/archive/byte-reader.ts';
+import { damagedArchiveError } from '../../core/snapshot/archive/damaged-archive-error.ts';
+import { paddingOf, readSmallFile, readTarHeader, TAR_BLOCK_BYTES } from '../../core/snapshot/archive/tar.ts';
+import { copyChunks } from '../../core/snapshot/spool.ts';
 
 /** With smaller chunks, rewriting an archive takes several times as long. */
 const CHUNK_BYTES = 256 * 1024;

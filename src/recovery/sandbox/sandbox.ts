@@ -22,14 +22,14 @@ import { requireSpace, usableSpaceAt } from '../../base/file-system.ts';
 import type { Secret } from '../../base/secret.ts';
 import { requireTrustedProgram } from '../../base/users/path-owner.ts';
 import { trustedUsersOf } from '../../base/users/trusted-file.ts';
+import { authenticate, readCredentials } from '../../core/vault/auth/login.ts';
+import { connect } from '../../core/vault/http/server.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
-import { authenticate, readCredentials } from '../../vault/auth/login.ts';
-import { connect } from '../../vault/http/server.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { bootstrapServer, checkServer } from '../bootstrap/bootstrap-server.ts';
 import type { Recovery } from '../recovery.ts';
 import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { RecoveryServer } from '../recovery-server.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import { findBinary, type IsolatedServer, readStanzas, startIsolatedServer } from './isolated-server.ts';
 import {
   apiSocketPath,

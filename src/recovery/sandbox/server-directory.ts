@@ -9,9 +9,9 @@ import { join } from 'node:path';
 import { isFileSystemError, makeDirectory } from '../../base/file-system.ts';
 import type { Host } from '../../base/host.ts';
 import { HOUR_MS } from '../../base/units.ts';
+import { leftoverName, processesOf, removeAbandoned } from '../../core/snapshot/leftover.ts';
+import { toSpoolError } from '../../core/snapshot/spool.ts';
 import { SnapshotError } from '../../errors.ts';
-import { leftoverName, processesOf, removeAbandoned } from '../../snapshot/leftover.ts';
-import { toSpoolError } from '../../snapshot/spool.ts';
 import { SYSTEM_PATH } from './isolation.ts';
 
 /**

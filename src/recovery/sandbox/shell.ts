@@ -8,8 +8,8 @@ import { statSync } from 'node:fs';
 import { mkdir, symlink, writeFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { SnapshotError, throwIfAborted, tryOrUndefined } from '../../errors.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import { externalServerUrl, type OpenedSnapshot } from './sandbox.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { ignoreCodes, SnapshotError } from '../../errors.ts';
-import type { StoredSecret } from '../../snapshot/barrier/secret-reader.ts';
-import * as kv from '../../vault/kv.ts';
+import type { StoredSecret } from '../barrier/secret-reader.ts';
 import type { RecoveryRequest } from './difference.ts';
+import * as kv from './kv.ts';
 import { existsForOperator, type LiveCluster } from './live-cluster.ts';
 
 /**

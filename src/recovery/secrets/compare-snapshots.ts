@@ -2,15 +2,15 @@
 // To detect a change, it compares *fingerprints*, which are short hashes of the items.
 
 import { getHeapStatistics } from 'node:v8';
+import { writeAuditLog } from '../../base/host-log.ts';
+import { type OnRecord, readValue } from '../../core/snapshot/archive/archive-contents.ts';
+import { damagedArchiveError } from '../../core/snapshot/archive/damaged-archive-error.ts';
 import { SnapshotError } from '../../errors.ts';
-import { type OnRecord, readValue } from '../../snapshot/archive/archive-contents.ts';
-import { damagedArchiveError } from '../../snapshot/archive/damaged-archive-error.ts';
-import type { SealedArchive } from '../../snapshot/barrier/barrier.ts';
-import { findSealedNamespace } from '../../snapshot/barrier/sealed-namespaces.ts';
-import { fingerprintOf, SecretReader } from '../../snapshot/barrier/secret-reader.ts';
-import { writeAuditLog } from '../host-log.ts';
+import { readRecords, type Snapshot } from '../../selection/read-snapshot.ts';
+import type { SealedArchive } from '../barrier/barrier.ts';
+import { findSealedNamespace } from '../barrier/sealed-namespaces.ts';
+import { fingerprintOf, SecretReader } from '../barrier/secret-reader.ts';
 import type { Recovery } from '../recovery.ts';
-import { readRecords, type Snapshot } from '../select/read-snapshot.ts';
 import { unlockSnapshot } from '../unlock.ts';
 import { openAuthentic } from './read-secrets.ts';
 

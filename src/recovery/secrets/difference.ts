@@ -1,8 +1,8 @@
 // The input and the result of comparing an item from a snapshot with the live cluster.
 
 import type { SnapshotError } from '../../errors.ts';
-import type * as kv from '../../vault/kv.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
+import type * as kv from './kv.ts';
 
 export interface ItemPaths {
   /** The path to read from the snapshot, without its namespace. The path of a folder ends with a slash. */

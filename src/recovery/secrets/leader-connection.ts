@@ -5,10 +5,10 @@
 import type { Secret } from '../../base/secret.ts';
 import { poll } from '../../base/time/clock.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
+import * as api from '../../core/vault/api.ts';
+import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
+import { connectLeader } from '../../core/vault/leader.ts';
 import { ignoreCodes, ignoreFailure, LOST_QUORUM_ADVICE, SnapshotError } from '../../errors.ts';
-import * as api from '../../vault/api.ts';
-import { BINARY_NAMES } from '../../vault/cluster-facts.ts';
-import { connectLeader } from '../../vault/leader.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import type { LiveCluster } from './live-cluster.ts';
 

@@ -2,11 +2,11 @@
 // recovery asks the running cluster what the operator is allowed to read and list, and shows nothing else.
 
 import type { Secret } from '../../base/secret.ts';
+import { isSafeName } from '../../core/vault/http/request-path.ts';
 import { hasCode, type SnapshotError, toExpectedError } from '../../errors.ts';
-import { isSafeName } from '../../vault/http/request-path.ts';
-import * as kv from '../../vault/kv.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
+import * as kv from './kv.ts';
 
 /** The running cluster, with the operator's own token. */
 export interface LiveCluster extends kv.KvAccess {

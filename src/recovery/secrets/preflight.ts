@@ -1,20 +1,20 @@
 // Key holders are hard to gather, so a recovery checks everything that it can before they type their keys.
 // The recovery repeats most of these checks later, when it knows what the snapshot contains.
 
+import { writeAuditLog } from '../../base/host-log.ts';
+import { requireKnownContents } from '../../core/snapshot/archive/unknown-contents.ts';
 import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
-import { requireKnownContents } from '../../snapshot/archive/unknown-contents.ts';
-import * as kv from '../../vault/kv.ts';
-import { writeAuditLog } from '../host-log.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
+import type { Timeline } from '../../selection/timeline.ts';
 import type { Recovery } from '../recovery.ts';
 import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { externalServerUrl, withEmptyServer } from '../sandbox/sandbox.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
-import type { Timeline } from '../select/timeline.ts';
 import { getKeys } from '../unlock.ts';
 import type { RecoveryRequest } from './difference.ts';
 import { readEnabledMounts } from './engines/engine.ts';
 import { requireRawAccess } from './engines/engine-access.ts';
 import { rehearseEngines } from './engines/engine-trial.ts';
+import * as kv from './kv.ts';
 import { hasSteppedDown } from './leader-connection.ts';
 import { type LiveCluster, withNamespace } from './live-cluster.ts';
 import { readCapabilities } from './read-capabilities.ts';

@@ -1,5 +1,5 @@
+import * as api from '../../core/vault/api.ts';
 import { ignoreCodes } from '../../errors.ts';
-import * as api from '../../vault/api.ts';
 import type { LiveCluster } from './live-cluster.ts';
 
 /**

@@ -1,17 +1,13 @@
 // Reads secrets from snapshots, without a server. This bypasses Vault's policies and its audit log, so the
 // host's log gets an entry before anything is decrypted.
 
+import { writeAuditLog } from '../../base/host-log.ts';
 import type { Secret } from '../../base/secret.ts';
 import { SnapshotError } from '../../errors.ts';
-import { type Barrier, openBarrier } from '../../snapshot/barrier/barrier.ts';
-import {
-  SecretReader,
-  type SecretReaderOptions,
-  type StoredSecret,
-} from '../../snapshot/barrier/secret-reader.ts';
-import { writeAuditLog } from '../host-log.ts';
+import { readRecords, type Snapshot } from '../../selection/read-snapshot.ts';
+import { type Barrier, openBarrier } from '../barrier/barrier.ts';
+import { SecretReader, type SecretReaderOptions, type StoredSecret } from '../barrier/secret-reader.ts';
 import type { Recovery } from '../recovery.ts';
-import { readRecords, type Snapshot } from '../select/read-snapshot.ts';
 import { unlockSnapshot } from '../unlock.ts';
 
 /** Secrets, transit keys and policies by their path, which includes the namespace. */

@@ -4,7 +4,7 @@
 // Each item is compared with the running cluster, which the code calls `live`. The result is a `Difference`,
 // whose `write` function recovers the item.
 //
-// This file has the steps, and `src/cli/commands/recover.ts` calls them in this order: `requireAccess`,
+// This file has the steps, and `src/cli/recovery/commands/recover.ts` calls them in this order: `requireAccess`,
 // `findScope`, the two steps in `search/plan.ts`, and then `writeAll` or `writeWithEngines`.
 //
 // - `leader-connection.ts` connects to the leader, and `live-cluster.ts` describes that connection.
@@ -23,17 +23,17 @@ import { inParallel } from '../../base/async/parallel.ts';
 import { NEVER_ABORTED } from '../../base/async/timeout.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount } from '../../base/units.ts';
+import { DENIED_LOOKUP } from '../../core/vault/errors.ts';
 import { ignoreCodes, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
-import { DENIED_LOOKUP } from '../../vault/errors.ts';
-import { findEngine } from '../../vault/kv.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { type SafetySnapshotRequest, saveCurrentState } from '../restore/safety-snapshot.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 import { checkRequest } from './check-request.ts';
 import type { Difference, RecoveryRequest } from './difference.ts';
 import { formatDisableCommand } from './engines/engine.ts';
 import { requireEngineAccess } from './engines/engine-access.ts';
 import { mightBeDisabledEngine } from './engines/engines.ts';
+import { findEngine } from './kv.ts';
 import type { LiveCluster } from './live-cluster.ts';
 
 export async function requireAccess({ server, token, ask, namespace, program }: LiveCluster): Promise<void> {

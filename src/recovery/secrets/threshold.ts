@@ -3,11 +3,11 @@
 // detects that by comparing the archive's threshold with the running cluster's.
 
 import { formatCount } from '../../base/units.ts';
+import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
 import { SnapshotError } from '../../errors.ts';
-import { distinctShares } from '../../snapshot/barrier/barrier.ts';
-import type { ClusterFacts } from '../../snapshot/manifest.ts';
+import type { Snapshot } from '../../selection/read-snapshot.ts';
+import { distinctShares } from '../barrier/barrier.ts';
 import { confirmOrThrow, type Recovery } from '../recovery.ts';
-import type { Snapshot } from '../select/read-snapshot.ts';
 
 export interface ThresholdRules {
   readonly allowLowerThreshold?: boolean;

@@ -5,9 +5,9 @@
 import { createHmac, randomBytes } from 'node:crypto';
 import * as v from 'valibot';
 import { Count, parseJson, tryParse } from '../../base/schema.ts';
+import { parseResponse } from '../../core/vault/errors.ts';
 import { ignoreCodes } from '../../errors.ts';
-import { parseResponse } from '../../vault/errors.ts';
-import * as kv from '../../vault/kv.ts';
+import * as kv from './kv.ts';
 
 const StoredVersionSchema = v.object({
   /** When the version was created, in seconds since 1970. */

@@ -4,7 +4,7 @@ import { stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import { takenAt } from '../../../src/snapshot/name.ts';
+import { takenAt } from '../../../src/core/snapshot/name.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';

@@ -79,7 +79,7 @@ describe.concurrent("a staging clone that stores its snapshots at production's d
     return { production, productionHost, productionSnapshots, cloneHost, cloneSnapshots, directory };
   }
 
-  // Only the raft addresses tell these two clusters apart. unit/catalog/breaks.test.ts has the other signs.
+  // Only the raft addresses tell these two clusters apart. unit/core/catalog/breaks.test.ts has the other signs.
   itConcurrent('causes an alert, pauses retention and misleads no recovery', async () => {
     const fixture = await runClone('vault-0');
     const { production, productionHost: host, productionSnapshots, cloneSnapshots, directory } = fixture;

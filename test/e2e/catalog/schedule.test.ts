@@ -1,7 +1,7 @@
 // Whatever a listing says about the daemon's own snapshots, it must not make the daemon take more of them.
 
 import { describe, expect } from 'vitest';
-import { takenAt } from '../../../src/snapshot/name.ts';
+import { takenAt } from '../../../src/core/snapshot/name.ts';
 import { Bucket, isRead } from '../../support/catalog/bucket.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';

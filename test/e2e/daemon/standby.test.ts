@@ -5,7 +5,7 @@ import { createPublicKey } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { formatPublicKey } from '../../../src/snapshot/signature.ts';
+import { formatPublicKey } from '../../../src/core/snapshot/signature.ts';
 import { createSigningKey, ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { startFakeLeader } from '../../support/fixtures/cli-fixture.ts';

@@ -6,7 +6,7 @@ import { cp, mkdir, rename, rm, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
-import { nameSnapshot } from '../../../src/snapshot/name.ts';
+import { nameSnapshot } from '../../../src/core/snapshot/name.ts';
 import { isCatalog, isRead } from '../../support/catalog/bucket.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
 import { createSigningKey } from '../../support/catalog/program-host.ts';

@@ -4,7 +4,7 @@
 
 import { expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
-import type { ClusterState } from '../../../src/cluster/state/cluster-state.ts';
+import type { ClusterState } from '../../../src/core/cluster/state/cluster-state.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { Notifier, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';

@@ -8,7 +8,7 @@ import {
 } from '@azure/storage-blob';
 import { describe, expect } from 'vitest';
 import { objectKey } from '../../../src/base/object-key.ts';
-import { takenAt } from '../../../src/snapshot/name.ts';
+import { takenAt } from '../../../src/core/snapshot/name.ts';
 import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { type Settings, sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';

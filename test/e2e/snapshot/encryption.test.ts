@@ -10,8 +10,8 @@ import {
 import * as vectors from 'cctv-age';
 import { describe, expect, it } from 'vitest';
 import { literalSecret } from '../../../src/base/secret.ts';
+import { encrypt, openArchive } from '../../../src/core/snapshot/encryption.ts';
 import type { SnapshotError } from '../../../src/errors.ts';
-import { encrypt, openArchive } from '../../../src/snapshot/encryption.ts';
 import { sha256Hex } from '../../support/helpers/sha256.ts';
 
 /** Our error codes for the outcomes in the official test vectors. */

@@ -9,7 +9,7 @@ import { inspect } from 'node:util';
 import { ContainerSASPermissions } from '@azure/storage-blob';
 import { beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
-import type { Storage } from '../../../src/storage/storage.ts';
+import type { Storage } from '../../../src/core/storage/storage.ts';
 import { startAzureIdentity } from '../../support/fakes/azure-identity.ts';
 import { useFakeTimeouts } from '../../support/fakes/fake-timeouts.ts';
 import { startProxiedGoogle } from '../../support/fakes/gcs/proxied-google.ts';

@@ -8,9 +8,9 @@ import {
   prefixOf,
   runBucketCommand,
   startRecorder,
-} from '../../integration/storage/real-bucket/harness.ts';
-import { removeAll } from '../../integration/storage/real-bucket/remove-all.ts';
-import { parseTarget } from '../../integration/storage/real-bucket/target.ts';
+} from '../../integration/drivers/real-bucket/harness.ts';
+import { removeAll } from '../../integration/drivers/real-bucket/remove-all.ts';
+import { parseTarget } from '../../integration/drivers/real-bucket/target.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 
 const AWS_ENV = { AWS_ACCESS_KEY_ID: 'id', AWS_SECRET_ACCESS_KEY: 'secret', AWS_REGION: 'us-east-1' };

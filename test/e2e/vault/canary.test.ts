@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
-import type { CanaryPath } from '../../../src/vault/canary.ts';
+import type { CanaryPath } from '../../../src/core/vault/canary.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { createProgramFixture } from '../../support/fixtures/program-fixture.ts';

@@ -14,7 +14,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { cpus, loadavg, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { findDriver } from '../../../src/storage/drivers/drivers.ts';
+import { findDriver } from '../../../src/drivers/drivers.ts';
 import { buildArchive, initializedVaultEntries } from '../../support/fixtures/archive.ts';
 import { Authority, type ServerTls } from '../../support/helpers/certificates.ts';
 import { ROOT } from '../../support/repository/root.ts';

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import { takenAt } from '../../../src/snapshot/name.ts';
+import { takenAt } from '../../../src/core/snapshot/name.ts';
 import { createSigningKey } from '../../support/catalog/program-host.ts';
 import {
   createRecoveryFixture,

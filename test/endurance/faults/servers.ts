@@ -2,7 +2,7 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import { objectKey } from '../../../src/base/object-key.ts';
-import type { Storage } from '../../../src/storage/storage.ts';
+import type { Storage } from '../../../src/core/storage/storage.ts';
 import { createProgramFixture, snapshotsIn } from '../../support/fixtures/program-fixture.ts';
 import type { TestDestination } from '../../support/program/destinations.ts';
 import { runProgram } from '../../support/program/program.ts';

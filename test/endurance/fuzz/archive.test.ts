@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import type { ArchiveSummary } from '../../../src/core/snapshot/archive/archive.ts';
 import { hasCode } from '../../../src/errors.ts';
-import type { ArchiveSummary } from '../../../src/snapshot/archive/archive.ts';
 import { buildArchive } from '../../support/fixtures/archive.ts';
 import { verifyArchiveBuffer } from '../../support/fixtures/verify-archive-buffer.ts';
 import { sha256Hex } from '../../support/helpers/sha256.ts';

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { createGzip } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
 import { run } from '../../../src/cli/run.ts';
-import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
+import { verifyArchive } from '../../../src/core/snapshot/archive/archive.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 import {
   archiveMembers,

@@ -8,8 +8,8 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { flattenKeys, type KeyDefinition } from '../../../src/configuration/keys/key-definition.ts';
 import { COMMON_DESTINATION_KEYS, GENERAL_KEYS } from '../../../src/configuration/keys/keys.ts';
 import { load } from '../../../src/configuration/load.ts';
+import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { SnapshotError } from '../../../src/errors.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { runs } from './runs.ts';
 
 const PLANTED_SECRET = 'hvs.PLANTEDplantedPLANTEDplanted';

@@ -6,7 +6,7 @@ import { basename, join, relative } from 'node:path';
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
-import { catalogName, nameSnapshot, takenAt } from '../../../src/snapshot/name.ts';
+import { catalogName, nameSnapshot, takenAt } from '../../../src/core/snapshot/name.ts';
 import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
 import { mountSecret, secretOf } from '../../support/fixtures/recovery-fixture.ts';

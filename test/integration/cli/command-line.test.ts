@@ -4,7 +4,7 @@
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { DRIVERS_BY_NAME } from '../../../src/storage/drivers/drivers.ts';
+import { DRIVERS_BY_NAME } from '../../../src/drivers/drivers.ts';
 import { buildArchive, initializedVaultEntries, type TarMember } from '../../support/fixtures/archive.ts';
 import {
   createCliFixture,

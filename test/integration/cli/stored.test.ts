@@ -4,8 +4,8 @@
 import { readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
-import type { Manifest } from '../../../src/snapshot/manifest.ts';
-import { formatPublicKey, Signatures } from '../../../src/snapshot/signature.ts';
+import type { Manifest } from '../../../src/core/snapshot/manifest.ts';
+import { formatPublicKey, Signatures } from '../../../src/core/snapshot/signature.ts';
 import {
   type CliFixture,
   createCliFixture,

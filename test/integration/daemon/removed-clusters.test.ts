@@ -1,11 +1,11 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import type { Cluster } from '../../../src/cluster/cluster.ts';
 import { load } from '../../../src/configuration/load.ts';
+import type { Cluster } from '../../../src/core/cluster/cluster.ts';
 import { DEFAULT_PARTS } from '../../../src/daemon/cluster-runner.ts';
 import { runDaemon } from '../../../src/daemon/daemon.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
+import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 import { collectGarbage } from '../../support/helpers/garbage.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';

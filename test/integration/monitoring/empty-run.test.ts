@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest';
 import { unlessAborted } from '../../../src/base/async/timeout.ts';
 import { MINUTE_MS } from '../../../src/base/units.ts';
-import { snapshotJob } from '../../../src/cluster/jobs/snapshot-job.ts';
+import { snapshotJob } from '../../../src/core/cluster/jobs/snapshot-job.ts';
 import { Notifier, type Ping } from '../../../src/monitoring/alerts/notifier.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';

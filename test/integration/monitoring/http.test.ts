@@ -14,7 +14,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { literalSecret } from '../../../src/base/secret.ts';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import type { ClusterState } from '../../../src/cluster/state/cluster-state.ts';
+import type { ClusterState } from '../../../src/core/cluster/state/cluster-state.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../../src/monitoring/http/control-client.ts';
 import { type ControlCommand, HttpService } from '../../../src/monitoring/http/http-service.ts';

@@ -4,12 +4,12 @@
 import { expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
+import { renderManifest } from '../../../src/core/snapshot/manifest.ts';
+import { catalogName } from '../../../src/core/snapshot/name.ts';
+import { Signatures } from '../../../src/core/snapshot/signature.ts';
 import { logTarget, Notifier } from '../../../src/monitoring/alerts/notifier.ts';
 import { describeExtraRetention } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems } from '../../../src/monitoring/problems/problems.ts';
-import { renderManifest } from '../../../src/snapshot/manifest.ts';
-import { catalogName } from '../../../src/snapshot/name.ts';
-import { Signatures } from '../../../src/snapshot/signature.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';

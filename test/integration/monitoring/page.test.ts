@@ -4,7 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import type { ClusterState } from '../../../src/cluster/state/cluster-state.ts';
+import type { ClusterState } from '../../../src/core/cluster/state/cluster-state.ts';
 import { controlSocketPath } from '../../../src/monitoring/http/control-client.ts';
 import { HttpService } from '../../../src/monitoring/http/http-service.ts';
 import { sentenceOf } from '../../../src/monitoring/problems/problem.ts';

@@ -1,6 +1,6 @@
 import { copyFile, readdir, readFile, rm, stat, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { nameSnapshot, takenAt } from '../../../src/snapshot/name.ts';
+import { nameSnapshot, takenAt } from '../../../src/core/snapshot/name.ts';
 import { snapshotsIn } from '../fixtures/program-fixture.ts';
 import { scratchDirectory } from '../helpers/scratch.ts';
 

@@ -4,8 +4,8 @@ import type { Clock } from '../../../src/base/time/clock.ts';
 import type { TrustedUsers } from '../../../src/base/users/trusted-file.ts';
 import type { ConfigurationWarning } from '../../../src/configuration/diagnostics.ts';
 import { load } from '../../../src/configuration/load.ts';
+import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { SnapshotError } from '../../../src/errors.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { scratchDirectory } from '../helpers/scratch.ts';
 
 /** File contents by relative path. An object is written as JSON. */

@@ -5,11 +5,11 @@
 
 import { once } from 'node:events';
 import type { Fields } from '../../../src/base/fields.ts';
+import type { ClusterFacts, MountedEngine } from '../../../src/core/snapshot/manifest.ts';
+import type { CanaryPath } from '../../../src/core/vault/canary.ts';
+import type { Leadership } from '../../../src/core/vault/leader.ts';
+import type { NodeStatus, Vault } from '../../../src/core/vault/vault.ts';
 import { abortReason, SnapshotError } from '../../../src/errors.ts';
-import type { ClusterFacts, MountedEngine } from '../../../src/snapshot/manifest.ts';
-import type { CanaryPath } from '../../../src/vault/canary.ts';
-import type { Leadership } from '../../../src/vault/leader.ts';
-import type { NodeStatus, Vault } from '../../../src/vault/vault.ts';
 import { buildArchive } from '../fixtures/archive.ts';
 
 export const LEADER: Leadership = {

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
+import type { Driver, PutOptions, StoredObject } from '../../../src/core/storage/contract.ts';
+import { Storage } from '../../../src/core/storage/storage.ts';
+import { findDriver } from '../../../src/drivers/drivers.ts';
 import { abortReason, SnapshotError } from '../../../src/errors.ts';
-import type { Driver, PutOptions, StoredObject } from '../../../src/storage/contract.ts';
-import { findDriver } from '../../../src/storage/drivers/drivers.ts';
-import { Storage } from '../../../src/storage/storage.ts';
 
 /**
  * A step of the driver that can fail. `open` begins an upload. A fault at `commit-answer` means that the

@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
 import { keyPrefix, objectKey } from '../../../src/base/object-key.ts';
-import type { Storage } from '../../../src/storage/storage.ts';
+import type { Storage } from '../../../src/core/storage/storage.ts';
 import type { Settings } from '../fixtures/program-fixture.ts';
 import { verifyArchiveBuffer } from '../fixtures/verify-archive-buffer.ts';
 import { sha256Hex } from '../helpers/sha256.ts';

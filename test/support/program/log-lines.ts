@@ -1,8 +1,8 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ignoreMissing } from '../../../src/base/file-system.ts';
-import { type Manifest, ManifestSchema } from '../../../src/snapshot/manifest.ts';
-import { parseFields, parseRecord } from '../../../src/snapshot/record-fields.ts';
+import { type Manifest, ManifestSchema } from '../../../src/core/snapshot/manifest.ts';
+import { parseFields, parseRecord } from '../../../src/core/snapshot/record-fields.ts';
 import type { Settings } from '../fixtures/program-fixture.ts';
 import type { RunningProgram } from './program.ts';
 

@@ -13,17 +13,17 @@ import {
 import { readFile } from 'node:fs/promises';
 import { Readable } from 'node:stream';
 import { Secret } from '../../../src/base/secret.ts';
-import { encodeProtobufField } from '../../../src/recovery/sandbox/replace-records.ts';
-import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
+import { verifyArchive } from '../../../src/core/snapshot/archive/archive.ts';
 import {
   KEYRING_KEY,
   type OnRecord,
   readValue,
   SEAL_CONFIG_KEY,
   WRAPPED_ROOT_KEY,
-} from '../../../src/snapshot/archive/archive-contents.ts';
-import { readField } from '../../../src/snapshot/archive/protobuf.ts';
-import { combineKeys } from '../../../src/snapshot/barrier/barrier.ts';
+} from '../../../src/core/snapshot/archive/archive-contents.ts';
+import { readField } from '../../../src/core/snapshot/archive/protobuf.ts';
+import { combineKeys } from '../../../src/recovery/barrier/barrier.ts';
+import { encodeProtobufField } from '../../../src/recovery/sandbox/replace-records.ts';
 import { archiveMembers, buildArchive, stateRecords } from '../fixtures/archive.ts';
 import type { VaultNode } from '../servers/vault/vault-node.ts';
 

@@ -3,8 +3,8 @@
 
 import { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
-import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
-import { type OnRecord, readValue } from '../../../src/snapshot/archive/archive-contents.ts';
+import { verifyArchive } from '../../../src/core/snapshot/archive/archive.ts';
+import { type OnRecord, readValue } from '../../../src/core/snapshot/archive/archive-contents.ts';
 import { type ArchiveOptions, archiveMembers, buildArchive, type StateEntry } from '../fixtures/archive.ts';
 import { sha256Hex } from '../helpers/sha256.ts';
 import { passThrough } from '../proxies/proxy.ts';

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { ClusterState } from '../../../src/cluster/state/cluster-state.ts';
+import type { ClusterState } from '../../../src/core/cluster/state/cluster-state.ts';
 import { renderMetrics } from '../../../src/monitoring/metrics.ts';
 import { NOW } from '../fixtures/example-states.ts';
 import { scratchDirectory } from '../helpers/scratch.ts';

@@ -1,5 +1,5 @@
 import { joinKey, type KeyPrefix, keyPrefix, type ObjectKey } from '../../../src/base/object-key.ts';
-import type { Driver } from '../../../src/storage/contract.ts';
+import type { Driver } from '../../../src/core/storage/contract.ts';
 
 /**
  * Returns a driver that puts `root` before every key and prefix, so the contract can run in a bucket with

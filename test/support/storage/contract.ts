@@ -12,10 +12,10 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { keyPrefix, objectKey } from '../../../src/base/object-key.ts';
+import type { Driver } from '../../../src/core/storage/contract.ts';
+import type { Storage } from '../../../src/core/storage/storage.ts';
+import { readBytes } from '../../../src/core/storage/store.ts';
 import { ignoreCodes, SnapshotError } from '../../../src/errors.ts';
-import type { Driver } from '../../../src/storage/contract.ts';
-import type { Storage } from '../../../src/storage/storage.ts';
-import { readBytes } from '../../../src/storage/store.ts';
 import { sha256Hex } from '../helpers/sha256.ts';
 import { type DestinationOptions, openStorage } from './open-storage.ts';
 import {

@@ -3,9 +3,9 @@
 import type { KeyPrefix } from '../../../src/base/object-key.ts';
 import { formatOf, readWithFormat as readFormat } from '../../../src/configuration/keys/formats.ts';
 import type { KeyDefinition } from '../../../src/configuration/keys/key-definition.ts';
-import type { Driver, DriverDeps } from '../../../src/storage/contract.ts';
-import { DRIVERS, findDriver } from '../../../src/storage/drivers/drivers.ts';
-import { Storage } from '../../../src/storage/storage.ts';
+import type { Driver, DriverDeps } from '../../../src/core/storage/contract.ts';
+import { Storage } from '../../../src/core/storage/storage.ts';
+import { DRIVERS, findDriver } from '../../../src/drivers/drivers.ts';
 import { openSecret } from '../configuration/open-secret.ts';
 import { FakeHost } from '../fakes/fake-host.ts';
 import { confineDriver } from './confine-driver.ts';

@@ -2,10 +2,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { RetryOptions } from '../../../src/base/async/retry.ts';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { baseName, keyPrefix, objectKey } from '../../../src/base/object-key.ts';
-import type { GrowingFile } from '../../../src/snapshot/receive.ts';
-import { storeAlias } from '../../../src/storage/snapshots/alias.ts';
-import type { Storage } from '../../../src/storage/storage.ts';
-import { type NewObject, type StoreResult, store } from '../../../src/storage/store.ts';
+import type { GrowingFile } from '../../../src/core/snapshot/receive.ts';
+import { storeAlias } from '../../../src/core/storage/snapshots/alias.ts';
+import type { Storage } from '../../../src/core/storage/storage.ts';
+import { type NewObject, type StoreResult, store } from '../../../src/core/storage/store.ts';
 
 export const PREFIX = keyPrefix('snapshots');
 export const KEY = objectKey('snapshots/raft_snapshot-1700000000000000000.snap');

@@ -1,4 +1,4 @@
-import type { Storage } from '../../../src/storage/storage.ts';
+import type { Storage } from '../../../src/core/storage/storage.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
 import { type DestinationOptions, openStorage } from './open-storage.ts';
 

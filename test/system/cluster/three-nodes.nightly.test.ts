@@ -4,8 +4,8 @@
 
 import { DeleteObjectsCommand, ListObjectsV2Command } from '@aws-sdk/client-s3';
 import { expect, it, onTestFailed, onTestFinished } from 'vitest';
-import { tickAfter } from '../../../src/cluster/due.ts';
-import { takenAt } from '../../../src/snapshot/name.ts';
+import { tickAfter } from '../../../src/core/cluster/due.ts';
+import { takenAt } from '../../../src/core/snapshot/name.ts';
 import { BUCKET, type NodeHost, startDaemonWithHostname, startHosts } from '../../endurance/hosts.ts';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import { expectCompleteSnapshots } from '../../support/fixtures/program-fixture.ts';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { SpoolDirectory } from '../../../src/snapshot/spool.ts';
+import { SpoolDirectory } from '../../../src/core/snapshot/spool.ts';
 import { smallDisk } from '../../support/helpers/scratch.ts';
 
 const CHUNK = Buffer.alloc(524_288);

@@ -6,8 +6,8 @@ import { readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { Secret } from '../../../src/base/secret.ts';
-import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
-import { parseKit, replaceKms } from '../../../src/snapshot/barrier/emergency-kit.ts';
+import { verifyArchive } from '../../../src/core/snapshot/archive/archive.ts';
+import { parseKit, replaceKms } from '../../../src/recovery/barrier/emergency-kit.ts';
 import { type AutoUnsealed, startAutoUnsealed } from '../../e2e/recovery/auto-unsealed.ts';
 import {
   clusterNameOf,

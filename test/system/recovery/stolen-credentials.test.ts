@@ -3,7 +3,7 @@
 import { copyFile, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import type { Manifest } from '../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../src/core/snapshot/manifest.ts';
 import {
   createProgramFixture,
   type ProgramFixture,

@@ -1,6 +1,6 @@
 // Runs the storage contract and the fault tests with the restic that is installed on this host.
 
-import { describeFaults, describeLocks, openRepository } from '../../integration/storage/restic/restic.ts';
+import { describeFaults, describeLocks, openRepository } from '../../integration/drivers/restic/restic.ts';
 import { describeStorage } from '../../support/storage/contract.ts';
 
 describeStorage('restic', () => openRepository());

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { generateExample } from '../../../src/configuration/example.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
+import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { writeAndLoad } from '../../support/configuration/load-files.ts';
 
 const s3 = DRIVERS.find(({ kind }) => kind === 'aws')!;

@@ -10,9 +10,9 @@ import type { KeyDefinition } from '../../../src/configuration/keys/key-definiti
 import { listKeyVariables } from '../../../src/configuration/keys/variables.ts';
 import { isSameConfiguration } from '../../../src/configuration/load.ts';
 import { openLocalSecret } from '../../../src/configuration/secret-reference.ts';
+import { formatPublicKey } from '../../../src/core/snapshot/signature.ts';
+import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { tryOrUndefined } from '../../../src/errors.ts';
-import { formatPublicKey } from '../../../src/snapshot/signature.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
 import { loadValid } from '../../support/configuration/load-files.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 

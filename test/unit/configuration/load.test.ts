@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { SecretSource } from '../../../src/base/secret.ts';
 import { locationOf, readConfiguration } from '../../../src/configuration/configuration.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
+import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { loadValid, writeAndLoad } from '../../support/configuration/load-files.ts';
 
 const LOCAL = { local_storage: { path: '/snapshots' } };

@@ -8,7 +8,7 @@ import { configSchema, renderKeyTable } from '../../../scripts/config-reference.
 import { defineKey } from '../../../src/configuration/keys/key-definition.ts';
 import { defineField, OPTIONAL_TEXT, optionalField } from '../../../src/configuration/keys/objects.ts';
 import { listKeyVariables } from '../../../src/configuration/keys/variables.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
+import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { ROOT } from '../../support/repository/root.ts';
 
 interface Schema {

@@ -11,7 +11,7 @@ import {
 } from '../../../src/configuration/keys/variables.ts';
 import { applyVariables, mightContainSecret } from '../../../src/configuration/parse/apply-variables.ts';
 import { isValidValue } from '../../../src/configuration/parse/parse-block.ts';
-import { DRIVERS } from '../../../src/storage/drivers/drivers.ts';
+import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { loadValid, writeAndLoad } from '../../support/configuration/load-files.ts';
 import { ROOT } from '../../support/repository/root.ts';
 

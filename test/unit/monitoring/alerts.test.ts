@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
-import type { ClusterState, DestinationState } from '../../../src/cluster/state/cluster-state.ts';
+import type { ClusterState, DestinationState } from '../../../src/core/cluster/state/cluster-state.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { AlertFile } from '../../../src/monitoring/alerts/alert-file.ts';
 import type { Alert, AlertMessage } from '../../../src/monitoring/alerts/message.ts';

@@ -2,9 +2,9 @@
 
 import { expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
+import type { CredentialState } from '../../../src/core/vault/auth/expiry.ts';
 import { findAlerts } from '../../../src/monitoring/alerts/cluster-alerts.ts';
 import { renderMetrics } from '../../../src/monitoring/metrics.ts';
-import type { CredentialState } from '../../../src/vault/auth/expiry.ts';
 import { ago, exampleState, NOW } from '../../support/fixtures/example-states.ts';
 
 function expiringIn(days: number): CredentialState {

@@ -4,17 +4,21 @@
 
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
-import type { ClusterState, DestinationState, Failure } from '../../../src/cluster/state/cluster-state.ts';
+import type {
+  ClusterState,
+  DestinationState,
+  Failure,
+} from '../../../src/core/cluster/state/cluster-state.ts';
+import {
+  type ManifestSummary,
+  type StoredSnapshot,
+  summarizeManifest,
+} from '../../../src/core/snapshot/stored-snapshot.ts';
 import { type ErrorCode, SnapshotError } from '../../../src/errors.ts';
 import { describeKit } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems, summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
 import { isReporter, reportsForCluster } from '../../../src/monitoring/problems/reporter.ts';
 import { destinationRows } from '../../../src/monitoring/status.ts';
-import {
-  type ManifestSummary,
-  type StoredSnapshot,
-  summarizeManifest,
-} from '../../../src/snapshot/stored-snapshot.ts';
 import {
   ACCESS_DENIED,
   ago,
@@ -27,7 +31,7 @@ import {
   SUCCESSFUL_DRILL,
 } from '../../support/fixtures/example-states.ts';
 import { EXAMPLE_MANIFEST } from '../../support/fixtures/manifest.ts';
-import { exampleBreak } from '../catalog/example-break.ts';
+import { exampleBreak } from '../core/catalog/example-break.ts';
 
 const OVERDUE = {
   due_at: ago(HOUR_MS),

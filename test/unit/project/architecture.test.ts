@@ -111,16 +111,19 @@ describe('the architecture', () => {
     );
     // These texts are no advice of an error or a problem.
     expect(files.sort()).toEqual([
-      'src/cluster/jobs/retention-job.ts',
+      'src/core/cluster/jobs/retention-job.ts',
       'src/monitoring/alerts/message.ts',
       'src/monitoring/problems/notes.ts',
     ]);
   });
 
-  it('only stores a catalog or deletes a snapshot in catalog/commit.ts', () => {
+  it('only stores a catalog or deletes a snapshot in core/catalog/commit.ts', () => {
     const users = filesWith(/(?<!function )\b(storeCatalog|snapshotFileKeys)\(/, src);
     // A destination with a static name has no catalog. A new snapshot there replaces the previous one.
-    expect(users.sort()).toEqual(['src/catalog/commit.ts', 'src/storage/snapshots/store-snapshot.ts']);
+    expect(users.sort()).toEqual([
+      'src/core/catalog/commit.ts',
+      'src/core/storage/snapshots/store-snapshot.ts',
+    ]);
   });
 
   it('only uses `process` in main.ts', () => {

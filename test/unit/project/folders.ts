@@ -23,14 +23,14 @@ export const FOLDERS: readonly string[] = [
   'main.ts',
 ];
 
-const DRIVER_LIST = 'src/storage/drivers/drivers.ts';
+const DRIVER_LIST = 'src/drivers/drivers.ts';
 
 /** The main file of each driver. A large driver has its own folder. */
 const [, driverNames = ''] =
   /DRIVERS[^=]*= \[([^\]]+)\]/.exec(readFileSync(join(ROOT, DRIVER_LIST), 'utf8')) ?? [];
 const DRIVER_FILES = driverNames
   .match(/\w+/g)!
-  .flatMap((name) => [`src/storage/drivers/${name}.ts`, `src/storage/drivers/${name}/${name}.ts`]);
+  .flatMap((name) => [`src/drivers/${name}.ts`, `src/drivers/${name}/${name}.ts`]);
 
 /** Returns a line for each import from a higher folder, or from one driver to another. */
 export function findFolderViolations(tree: SourceTree): string[] {
@@ -73,7 +73,7 @@ const INTERFACES = [
 /** Returns a line for each import of another module. A test can import anything from the folder that it tests. */
 export function findInterfaceViolations(tests: SourceTree): string[] {
   return [...tests].flatMap(([path, text]) => {
-    // The second folder of a test mirrors `src/`, as in `test/unit/catalog/`.
+    // The second folder of a test mirrors `src/`, as in `test/unit/core/catalog/`.
     const testedFolder = path.split('/')[2];
     const targets = importsOf(text).flatMap(({ specifier, isTypeOnly }) =>
       isTypeOnly ? [] : (resolveImport(path, specifier) ?? []),

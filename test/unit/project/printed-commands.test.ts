@@ -20,7 +20,7 @@ const FILES_WITHOUT_FIXES = [
   'src/recovery/sandbox/isolation.ts',
   'src/recovery/sandbox/server-directory.ts',
   'src/recovery/sandbox/shell.ts',
-  'src/storage/drivers/restic/program.ts',
+  'src/drivers/restic/program.ts',
 ];
 
 interface SyntaxNode {

@@ -4,9 +4,9 @@ import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import { createGzip } from 'node:zlib';
 import { expect, it } from 'vitest';
+import { verifyArchive } from '../../../src/core/snapshot/archive/archive.ts';
+import { paddingOf } from '../../../src/core/snapshot/archive/tar.ts';
 import { replaceRecords } from '../../../src/recovery/sandbox/replace-records.ts';
-import { verifyArchive } from '../../../src/snapshot/archive/archive.ts';
-import { paddingOf } from '../../../src/snapshot/archive/tar.ts';
 import {
   initializedVaultEntries,
   metaText,

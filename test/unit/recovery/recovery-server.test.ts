@@ -2,10 +2,10 @@ import { expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { Progress } from '../../../src/base/progress.ts';
 import { MINUTE_MS } from '../../../src/base/units.ts';
+import type { Server } from '../../../src/core/vault/http/server.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import { RecoveryServer } from '../../../src/recovery/recovery-server.ts';
-import type { Snapshot } from '../../../src/recovery/select/read-snapshot.ts';
-import type { Server } from '../../../src/vault/http/server.ts';
+import type { Snapshot } from '../../../src/selection/read-snapshot.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 

@@ -5,8 +5,8 @@ import { proxyFor } from '../../../base/http/proxy.ts';
 import { parseJson } from '../../../base/schema.ts';
 import { readTrustedFile, UntrustedFile } from '../../../base/users/trusted-file.ts';
 import { refuseUntrustedFile } from '../../../configuration/untrusted-file.ts';
+import { createGoogleClient } from '../../../drivers/gcs/credentials.ts';
 import { reasonOf, tryOrUndefined } from '../../../errors.ts';
-import { createGoogleClient } from '../../../storage/drivers/gcs/credentials.ts';
 import {
   LOGIN_TIMEOUT_MS,
   type SealContext,

@@ -2,9 +2,9 @@
 // the recovery halfway.
 
 import { poll } from '../../../base/time/clock.ts';
+import { SNAPSHOT_API_PATH } from '../../../core/vault/errors.ts';
 import { SnapshotError } from '../../../errors.ts';
-import { SNAPSHOT_API_PATH } from '../../../vault/errors.ts';
-import * as kv from '../../../vault/kv.ts';
+import * as kv from '../kv.ts';
 import { hasSteppedDown } from '../leader-connection.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { readCapabilities } from '../read-capabilities.ts';

@@ -1,5 +1,5 @@
 import { formatTime } from '../../../base/units.ts';
-import { unsafeNameError } from '../../../vault/http/request-path.ts';
+import { unsafeNameError } from '../../../core/vault/http/request-path.ts';
 import type { Caveat } from '../difference.ts';
 import type { Engine } from './engine.ts';
 import { toSkippedCaveat } from './write-engine.ts';

@@ -2,8 +2,8 @@ import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import type { Fields } from '../../../base/fields.ts';
 import { JsonObject } from '../../../base/schema.ts';
-import * as kv from '../../../vault/kv.ts';
 import type { Caveat } from '../difference.ts';
+import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { type Engine, parseEnginePath, toApiSettings } from './engine.ts';
 

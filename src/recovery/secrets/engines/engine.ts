@@ -1,12 +1,12 @@
 import type { Fields } from '../../../base/fields.ts';
 import { toShellWord } from '../../../base/text/shell-word.ts';
-import type { Mount } from '../../../snapshot/barrier/mount-table.ts';
-import { isZeroValue } from '../../../snapshot/barrier/policy-record.ts';
-import { MountTableSchema } from '../../../vault/api.ts';
-import { requestPath } from '../../../vault/http/request-path.ts';
-import type { Call } from '../../../vault/http/server.ts';
-import * as kv from '../../../vault/kv.ts';
-import type { Snapshot } from '../../select/read-snapshot.ts';
+import { MountTableSchema } from '../../../core/vault/api.ts';
+import { requestPath } from '../../../core/vault/http/request-path.ts';
+import type { Call } from '../../../core/vault/http/server.ts';
+import type { Snapshot } from '../../../selection/read-snapshot.ts';
+import type { Mount } from '../../barrier/mount-table.ts';
+import { isZeroValue } from '../../barrier/policy-record.ts';
+import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import type { SnapshotSecrets } from '../read-secrets.ts';
 

@@ -11,11 +11,11 @@
 // - `engine-trial.ts` rehearses the use of sys/raw in an isolated server first.
 // - `engine-caveats.ts` says how the recovered engine differs from the engine that was disabled.
 
+import { writeAuditLog } from '../../../base/host-log.ts';
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
-import { SINGLE_ROLE_ADVICE } from '../../../vault/kv.ts';
-import { writeAuditLog } from '../../host-log.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
+import { SINGLE_ROLE_ADVICE } from '../kv.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { findNamespaceMismatch, refuseNamespacePrefix } from '../write/namespaces.ts';
 import { type Engine, formatDisableCommand, parseEnginePath, readEnabledMounts } from './engine.ts';

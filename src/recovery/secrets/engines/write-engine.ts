@@ -4,10 +4,10 @@
 
 import { inParallel } from '../../../base/async/parallel.ts';
 import { formatMessage, ignoreCodes, SnapshotError, toSnapshotError } from '../../../errors.ts';
-import * as kv from '../../../vault/kv.ts';
 import type { Recovery } from '../../recovery.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Caveat, Difference } from '../difference.ts';
+import * as kv from '../kv.ts';
 import { isNameRejected, type LiveCluster } from '../live-cluster.ts';
 import { ENGINE_TIMEOUT_MS, type Engine, enableEngine } from './engine.ts';
 

@@ -6,15 +6,15 @@ import { randomBytes } from 'node:crypto';
 import * as v from 'valibot';
 import { inParallel } from '../../../base/async/parallel.ts';
 import { poll } from '../../../base/time/clock.ts';
+import type { ClusterFacts } from '../../../core/snapshot/manifest.ts';
+import * as api from '../../../core/vault/api.ts';
+import { parseResponse } from '../../../core/vault/errors.ts';
+import { isSafeName, requestPath, singleSegment } from '../../../core/vault/http/request-path.ts';
+import type { VaultRequest } from '../../../core/vault/http/server.ts';
 import { toSnapshotError } from '../../../errors.ts';
-import type { Mount } from '../../../snapshot/barrier/mount-table.ts';
-import type { ClusterFacts } from '../../../snapshot/manifest.ts';
-import * as api from '../../../vault/api.ts';
-import { parseResponse } from '../../../vault/errors.ts';
-import { isSafeName, requestPath, singleSegment } from '../../../vault/http/request-path.ts';
-import type { VaultRequest } from '../../../vault/http/server.ts';
-import * as kv from '../../../vault/kv.ts';
+import type { Mount } from '../../barrier/mount-table.ts';
 import type { Caveat } from '../difference.ts';
+import * as kv from '../kv.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import {
   ENGINE_POST,

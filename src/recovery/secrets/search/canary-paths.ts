@@ -1,10 +1,10 @@
-import { matchesWantedPath } from '../../../snapshot/barrier/secret-reader.ts';
 import {
   CANARY_SIBLINGS,
   type CanaryPath,
   canarySibling,
   withCanaryNamespace,
-} from '../../../vault/canary.ts';
+} from '../../../core/vault/canary.ts';
+import { matchesWantedPath } from '../../barrier/secret-reader.ts';
 import type { Recovery } from '../../recovery.ts';
 
 /**

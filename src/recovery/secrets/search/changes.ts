@@ -4,9 +4,9 @@
 import { formatCount, formatTime } from '../../../base/units.ts';
 import { SnapshotError } from '../../../errors.ts';
 import { listNames } from '../../../monitoring/problems/problem.ts';
-import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
-import * as kv from '../../../vault/kv.ts';
+import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import { compareWithLive } from '../compare-with-live.ts';
+import * as kv from '../kv.ts';
 import { withNamespace } from '../live-cluster.ts';
 import { findKeyLoss, parseKeyBackup } from '../transit-key.ts';
 import { listItems } from './canary-paths.ts';

@@ -5,12 +5,12 @@
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatTime } from '../../../base/units.ts';
 import { SnapshotError } from '../../../errors.ts';
-import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
-import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
-import * as kv from '../../../vault/kv.ts';
-import type { TimelineGap } from '../../select/decide.ts';
+import type { TimelineGap } from '../../../selection/decide.ts';
+import type { SecretVersion } from '../../barrier/kv-records.ts';
+import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Difference, ItemPaths } from '../difference.ts';
+import * as kv from '../kv.ts';
 import { withNamespace } from '../live-cluster.ts';
 import { listItems } from './canary-paths.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';

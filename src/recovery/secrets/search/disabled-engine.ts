@@ -1,7 +1,7 @@
 import { formatCount } from '../../../base/units.ts';
 import { SnapshotError } from '../../../errors.ts';
-import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
-import type { TimelineGap } from '../../select/decide.ts';
+import type { TimelineGap } from '../../../selection/decide.ts';
+import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import type { Difference } from '../difference.ts';
 import type { Engine } from '../engines/engine.ts';
 import { planEngine } from '../engines/engines.ts';

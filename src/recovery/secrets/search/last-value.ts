@@ -2,10 +2,10 @@
 // search goes back through the snapshots until it has that value.
 
 import { SnapshotError } from '../../../errors.ts';
-import type { VersionStamp } from '../../../vault/kv.ts';
-import type { TimelineGap } from '../../select/decide.ts';
+import type { TimelineGap } from '../../../selection/decide.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Difference, ItemPaths } from '../difference.ts';
+import type { VersionStamp } from '../kv.ts';
 import { withNamespace } from '../live-cluster.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
 import { describeVersion, isSameVersion, wasWrittenBefore } from './versions.ts';

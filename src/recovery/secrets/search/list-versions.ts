@@ -1,7 +1,7 @@
-import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
-import { matchesWantedPath, type StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
+import type { TimelineWalk } from '../../../selection/timeline-walk.ts';
+import type { SecretVersion } from '../../barrier/kv-records.ts';
+import { matchesWantedPath, type StoredSecret } from '../../barrier/secret-reader.ts';
 import type { Recovery } from '../../recovery.ts';
-import type { TimelineWalk } from '../../select/timeline-walk.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { HistoryReader } from './history-reader.ts';
 

@@ -11,16 +11,16 @@
 
 import { formatTime } from '../../../base/units.ts';
 import { ignoreFailure } from '../../../errors.ts';
-import * as kv from '../../../vault/kv.ts';
+import type { SnapshotSelector } from '../../../selection/candidates.ts';
+import { withLatestIntact } from '../../../selection/choose.ts';
+import { OtherNodes } from '../../../selection/other-nodes.ts';
+import type { Snapshot } from '../../../selection/read-snapshot.ts';
+import { readTimelineSince } from '../../../selection/read-timeline.ts';
+import { TimelineWalk, type WalkRequest } from '../../../selection/timeline-walk.ts';
 import type { Recovery } from '../../recovery.ts';
-import type { SnapshotSelector } from '../../select/candidates.ts';
-import { withLatestIntact } from '../../select/choose.ts';
-import { OtherNodes } from '../../select/other-nodes.ts';
-import type { Snapshot } from '../../select/read-snapshot.ts';
-import { readTimelineSince } from '../../select/read-timeline.ts';
-import { TimelineWalk, type WalkRequest } from '../../select/timeline-walk.ts';
 import { forgottenSlashError } from '../check-request.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
+import * as kv from '../kv.ts';
 import { existsForOperator, type LiveCluster } from '../live-cluster.ts';
 import { listVersionChanges, type PathChange, readChanges } from './changes.ts';
 import type { SearchContext } from './history-reader.ts';

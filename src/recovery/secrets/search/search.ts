@@ -2,13 +2,13 @@
 
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { SnapshotError } from '../../../errors.ts';
-import * as kv from '../../../vault/kv.ts';
+import type { TimelineGap } from '../../../selection/decide.ts';
+import type { Snapshot } from '../../../selection/read-snapshot.ts';
+import { TimelineWalk } from '../../../selection/timeline-walk.ts';
 import type { Recovery } from '../../recovery.ts';
-import type { TimelineGap } from '../../select/decide.ts';
-import type { Snapshot } from '../../select/read-snapshot.ts';
-import { TimelineWalk } from '../../select/timeline-walk.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
 import { checkEngines } from '../engines/engines.ts';
+import * as kv from '../kv.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { type ChosenState, planChosenState } from './chosen-state.ts';
 import { planDisabledEngine, requireWholeEngine } from './disabled-engine.ts';

@@ -1,11 +1,11 @@
 import type { SnapshotError } from '../../../errors.ts';
+import { confirmNotReplayed } from '../../../selection/choose.ts';
+import { confirmNotFromClone } from '../../../selection/clone-check.ts';
+import type { TimelineGap } from '../../../selection/decide.ts';
+import type { Snapshot } from '../../../selection/read-snapshot.ts';
+import type { TimelineWalk } from '../../../selection/timeline-walk.ts';
 import type { Recovery } from '../../recovery.ts';
 import { describeOtherCluster } from '../../restore/target.ts';
-import { confirmNotReplayed } from '../../select/choose.ts';
-import { confirmNotFromClone } from '../../select/clone-check.ts';
-import type { TimelineGap } from '../../select/decide.ts';
-import type { Snapshot } from '../../select/read-snapshot.ts';
-import type { TimelineWalk } from '../../select/timeline-walk.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { authenticateSnapshot } from '../read-secrets.ts';
 import { confirmThreshold, type ThresholdRules } from '../threshold.ts';

@@ -3,13 +3,13 @@
 
 import { inParallel } from '../../../base/async/parallel.ts';
 import { Secret } from '../../../base/secret.ts';
+import { isSafeName } from '../../../core/vault/http/request-path.ts';
 import { ignoreCodes, SnapshotError, toExpectedError } from '../../../errors.ts';
-import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
-import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
-import { isSafeName } from '../../../vault/http/request-path.ts';
-import * as kv from '../../../vault/kv.ts';
+import type { SecretVersion } from '../../barrier/kv-records.ts';
+import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Difference, ItemPaths } from '../difference.ts';
+import * as kv from '../kv.ts';
 import { isNameRejected, type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { planUndelete, undelete } from '../write/undelete.ts';
 import { listItems } from './canary-paths.ts';

@@ -2,9 +2,9 @@
 // a version is destroyed or undeleted, or when the whole secret is purged. This file does no I/O.
 
 import { formatTime } from '../../../base/units.ts';
-import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
-import type { StoredSecret } from '../../../snapshot/barrier/secret-reader.ts';
-import type { VersionStamp } from '../../../vault/kv.ts';
+import type { SecretVersion } from '../../barrier/kv-records.ts';
+import type { StoredSecret } from '../../barrier/secret-reader.ts';
+import type { VersionStamp } from '../kv.ts';
 
 type MaybeVersion = VersionStamp | undefined;
 

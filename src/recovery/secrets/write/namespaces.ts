@@ -3,10 +3,10 @@
 // to the namespace that an item comes from. It never creates one, because that would not bring back its contents.
 
 import { toShellWord } from '../../../base/text/shell-word.ts';
+import { BINARY_NAMES } from '../../../core/vault/cluster-facts.ts';
+import { requestPath } from '../../../core/vault/http/request-path.ts';
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
-import { BINARY_NAMES } from '../../../vault/cluster-facts.ts';
-import { requestPath } from '../../../vault/http/request-path.ts';
-import * as kv from '../../../vault/kv.ts';
+import * as kv from '../kv.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 
 /** Returns a refusal if the snapshot has this path in another namespace than the one that is selected. */

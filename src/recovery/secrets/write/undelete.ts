@@ -1,9 +1,9 @@
 import { isDeepStrictEqual } from 'node:util';
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { SnapshotError } from '../../../errors.ts';
-import type { SecretVersion } from '../../../snapshot/barrier/kv-records.ts';
-import * as kv from '../../../vault/kv.ts';
+import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { Difference } from '../difference.ts';
+import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { readCapabilities } from '../read-capabilities.ts';
 import { describeExpired, readBack } from './write-item.ts';

@@ -10,8 +10,8 @@ import type { Fields } from '../../../base/fields.ts';
 import { poll } from '../../../base/time/clock.ts';
 import { formatTime, MINUTE_MS } from '../../../base/units.ts';
 import { formatMessage, SnapshotError, toSnapshotError } from '../../../errors.ts';
-import * as kv from '../../../vault/kv.ts';
 import type { Caveat } from '../difference.ts';
+import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { readCapabilities } from '../read-capabilities.ts';
 

@@ -1,7 +1,7 @@
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,

@@ -6,8 +6,8 @@ import { chmod, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { fieldOf } from '../../../../src/base/fields.ts';
-import { verifyArchive } from '../../../../src/snapshot/archive/archive.ts';
-import { type OnRecord, readValue } from '../../../../src/snapshot/archive/archive-contents.ts';
+import { verifyArchive } from '../../../../src/core/snapshot/archive/archive.ts';
+import { type OnRecord, readValue } from '../../../../src/core/snapshot/archive/archive-contents.ts';
 import { buildArchive, type StateEntry } from '../../../support/fixtures/archive.ts';
 import {
   createRecoveryFixture,

@@ -4,13 +4,13 @@
 import { describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
-import { EMPTY_VIEW } from '../../../../src/catalog/view.ts';
-import type { Destination } from '../../../../src/cluster/cluster.ts';
 import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
+import { EMPTY_VIEW } from '../../../../src/core/catalog/view.ts';
+import type { Destination } from '../../../../src/core/cluster/cluster.ts';
+import type { StoredSnapshot } from '../../../../src/core/snapshot/stored-snapshot.ts';
+import { copySnapshot } from '../../../../src/core/storage/snapshots/copy.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
-import { findMissingCopies } from '../../../../src/recovery/select/missing-copies.ts';
-import type { StoredSnapshot } from '../../../../src/snapshot/stored-snapshot.ts';
-import { copySnapshot } from '../../../../src/storage/snapshots/copy.ts';
+import { findMissingCopies } from '../../../../src/selection/missing-copies.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
 import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
 import {

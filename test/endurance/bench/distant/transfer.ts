@@ -9,12 +9,12 @@ import { dirname } from 'node:path';
 import { ONE_ATTEMPT } from '../../../../src/base/async/retry.ts';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { joinKey, keyPrefix } from '../../../../src/base/object-key.ts';
-import { manifestFieldsOf, renderManifest } from '../../../../src/snapshot/manifest.ts';
-import { manifestKey } from '../../../../src/snapshot/name.ts';
-import { type IncomingSnapshot, receive } from '../../../../src/snapshot/receive.ts';
-import { SpoolDirectory } from '../../../../src/snapshot/spool.ts';
-import { verifySnapshot } from '../../../../src/snapshot/verify.ts';
-import { readBytes, store, storeBytes } from '../../../../src/storage/store.ts';
+import { manifestFieldsOf, renderManifest } from '../../../../src/core/snapshot/manifest.ts';
+import { manifestKey } from '../../../../src/core/snapshot/name.ts';
+import { type IncomingSnapshot, receive } from '../../../../src/core/snapshot/receive.ts';
+import { SpoolDirectory } from '../../../../src/core/snapshot/spool.ts';
+import { verifySnapshot } from '../../../../src/core/snapshot/verify.ts';
+import { readBytes, store, storeBytes } from '../../../../src/core/storage/store.ts';
 import { EXAMPLE_MANIFEST } from '../../../support/fixtures/manifest.ts';
 import { type DestinationOptions, depsOf, openStorage } from '../../../support/storage/open-storage.ts';
 

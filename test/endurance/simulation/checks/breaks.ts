@@ -2,7 +2,7 @@
 // days after a break, retention must also keep what it kept before.
 
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import { keptBy } from '../model/retain.ts';

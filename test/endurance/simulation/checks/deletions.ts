@@ -1,7 +1,7 @@
 // Mass deletions in Vault: which snapshots must lead to an alert, and which ones must stay.
 
 import { DAY_MS } from '../../../../src/base/units.ts';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import type { SimulatedCluster } from '../model/simulated-cluster.ts';
 

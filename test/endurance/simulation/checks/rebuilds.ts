@@ -6,7 +6,7 @@
 // The operator accepts both an hour later.
 
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import { acceptOn } from '../events/incidents.ts';
 import type { SimulatedLogLine } from '../model/daemon.ts';
 import type { Objects } from '../model/destinations.ts';

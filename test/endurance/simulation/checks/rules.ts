@@ -3,7 +3,7 @@
 // rebuilds.ts and schedule.ts. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
 
 import { DAY_MS, HOUR_MS, MINUTE_MS, WEEK_MS } from '../../../../src/base/units.ts';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import type { Observer, SimulatedLogLine } from '../model/daemon.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import { keptBy } from '../model/retain.ts';

@@ -1,7 +1,7 @@
 // Each destination gets at most one scheduled snapshot per interval.
 
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import type { SimulatedCluster } from '../model/simulated-cluster.ts';

@@ -3,9 +3,9 @@
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
-import type { Catalog } from '../../../../src/catalog/catalog.ts';
-import { type Manifest, renderManifest } from '../../../../src/snapshot/manifest.ts';
-import { nameSnapshot } from '../../../../src/snapshot/name.ts';
+import type { Catalog } from '../../../../src/core/catalog/catalog.ts';
+import { type Manifest, renderManifest } from '../../../../src/core/snapshot/manifest.ts';
+import { nameSnapshot } from '../../../../src/core/snapshot/name.ts';
 import { VaultContents } from '../model/contents.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';

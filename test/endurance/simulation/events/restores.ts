@@ -3,7 +3,7 @@
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
 import { HOUR_MS, MINUTE_MS, WEEK_MS } from '../../../../src/base/units.ts';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import type { SimulatedHost } from '../model/host.ts';
 import { manifestIn, type SimulatedCluster } from '../model/simulated-cluster.ts';
 import { deleteRecords } from './incidents.ts';

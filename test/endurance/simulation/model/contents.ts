@@ -1,6 +1,6 @@
 // What the simulated cluster contains. A restore or a bootstrap rolls all of it back.
 
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import { buildArchive, initializedVaultEntries } from '../../../support/fixtures/archive.ts';
 import { START_MS } from './time.ts';
 

@@ -3,12 +3,12 @@
 import type { ObjectKey } from '../../../../src/base/object-key.ts';
 import { pause } from '../../../../src/base/time/clock.ts';
 import { DAY_MS, MINUTE_MS } from '../../../../src/base/units.ts';
-import type { Catalog } from '../../../../src/catalog/catalog.ts';
 import { defineKey, type KeyDefinitions } from '../../../../src/configuration/keys/key-definition.ts';
+import type { Catalog } from '../../../../src/core/catalog/catalog.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
+import type { Driver, DriverDefinition } from '../../../../src/core/storage/contract.ts';
+import type { Storage } from '../../../../src/core/storage/storage.ts';
 import { SnapshotError, throwIfAborted } from '../../../../src/errors.ts';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
-import type { Driver, DriverDefinition } from '../../../../src/storage/contract.ts';
-import type { Storage } from '../../../../src/storage/storage.ts';
 import { catalogIn } from './simulated-cluster.ts';
 import { STEP_MS } from './time.ts';
 

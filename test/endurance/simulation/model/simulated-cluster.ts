@@ -5,8 +5,8 @@
 // the disk, Vault node or clock of a host (`disk0`, `vault1`, `clock2`).
 
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
-import type { Catalog } from '../../../../src/catalog/catalog.ts';
-import type { Manifest } from '../../../../src/snapshot/manifest.ts';
+import type { Catalog } from '../../../../src/core/catalog/catalog.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import { VaultContents } from './contents.ts';
 import type { Objects } from './destinations.ts';
 import type { SimulatedHost } from './host.ts';

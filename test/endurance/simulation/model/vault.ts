@@ -1,7 +1,7 @@
 import { pause } from '../../../../src/base/time/clock.ts';
 import { MINUTE_MS } from '../../../../src/base/units.ts';
+import type { Vault } from '../../../../src/core/vault/vault.ts';
 import { SnapshotError, throwIfAborted } from '../../../../src/errors.ts';
-import type { Vault } from '../../../../src/vault/vault.ts';
 import { EXAMPLE_FACTS, LEADER, STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { CLUSTER_ID } from '../../../support/fixtures/cluster-fixture.ts';
 import type { SimulatedHost } from './host.ts';

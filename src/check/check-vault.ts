@@ -1,0 +1,190 @@
+// The Vault part of the command `check`. It tests everything that a snapshot needs, from the connection to
+// the token's policies, without changing the canary or taking a snapshot.
+
+import { formatTime } from '../base/units.ts';
+import * as api from '../core/vault/api.ts';
+import {
+  CREDENTIAL_NAMES,
+  type CredentialState,
+  needsAttention,
+  toCredentialError,
+} from '../core/vault/auth/expiry.ts';
+import type { Session, VaultAccess } from '../core/vault/auth/session.ts';
+import {
+  CANARY_SIBLINGS,
+  type CanaryPath,
+  canarySibling,
+  formatCanaryPolicy,
+  locateCanary,
+  readCanary,
+  withCanaryNamespace,
+  writeCanary,
+} from '../core/vault/canary.ts';
+import { getSealStatus } from '../core/vault/cluster-facts.ts';
+import { SNAPSHOT_API_PATH } from '../core/vault/errors.ts';
+import type { RunCommand, Server } from '../core/vault/http/server.ts';
+import type { Leadership } from '../core/vault/leader.ts';
+import { hasCode, SnapshotError, toExpectedError } from '../errors.ts';
+
+export interface CheckResult {
+  readonly check: string;
+  /**
+   * The check of a destination has several results. This names the property that this result proves, such as
+   * that snapshots are locked.
+   */
+  readonly proof?: string;
+  readonly result: 'ok' | 'skipped' | 'note' | 'FAIL';
+  readonly detail?: string;
+  readonly error?: SnapshotError;
+}
+
+export async function runCheck(
+  check: string,
+  test: () => Promise<string>,
+  signal: AbortSignal,
+): Promise<CheckResult> {
+  try {
+    return { check, result: 'ok', detail: await test() };
+  } catch (error) {
+    return { check, result: 'FAIL', error: toExpectedError(error, signal) };
+  }
+}
+
+interface VaultCheckOptions {
+  /** Returns the node to check. If `addr` is a list, that is the leader. */
+  findServer(): Promise<Server>;
+  readonly authMethod: string;
+  /**
+   * Checks the credentials without logging in. It is only set if a login would use up the daemon's wrapped
+   * secret ID. The steps that need a token are then skipped.
+   */
+  readonly checkCredentials: (() => Promise<string>) | undefined;
+  readonly session: Session;
+  readonly canary: CanaryPath | undefined;
+  /**
+   * Whether the configuration key `mass_deletion.ignore` is set. It names secrets engines by their paths, so
+   * the token must be able to read `sys/mounts`.
+   */
+  readonly needsMounts: boolean;
+  findRole(): Promise<Leadership>;
+}
+
+const STEPS_THAT_NEED_TOKEN = ['snapshot policy', 'canary', 'mass_deletion.ignore'];
+const REPLACE_TOKEN_ADVICE = 'replace the token: it has expired, was revoked, or lacks the "default" policy';
+
+/** Stops at the first failure, because the later checks would fail for the same reason. */
+export async function checkVault(
+  { findServer, authMethod, checkCredentials, session, canary, needsMounts, findRole }: VaultCheckOptions,
+  signal: AbortSignal,
+): Promise<readonly CheckResult[]> {
+  const readSnapshotCapabilities = () =>
+    session.withToken(({ run }) => readCapabilitiesAt(run, SNAPSHOT_API_PATH), signal);
+  const steps: Record<string, () => Promise<string>> = {
+    async connection() {
+      const server = await findServer();
+      const { version } = await server.run(api.sealStatus(), signal);
+      return `${server.endpoint.address}${version ? `, version ${version}` : ''}`;
+    },
+    async 'seal and storage'() {
+      const { type } = await getSealStatus(await findServer(), signal);
+      if (type === 'shamir') return 'unsealed, raft';
+      const advice =
+        type === 'static'
+          ? 'Keep a copy of its key outside the cluster'
+          : 'Protect the KMS key from deletion';
+      return `auto-unseal (${type}), raft. ${advice}: without it, snapshots only open with an emergency kit`;
+    },
+    async 'auth method'() {
+      if (checkCredentials) return await checkCredentials();
+      await readSnapshotCapabilities().catch((error: unknown) => {
+        // A token from a login is new, so only its policies can be the cause.
+        const mightBeInvalid = hasCode(error, 'vault_denied') && !session.activeToken?.isFromLogin;
+        throw mightBeInvalid ? error.reworded({ advice: REPLACE_TOKEN_ADVICE }) : error;
+      });
+      return authMethod;
+    },
+    async 'snapshot policy'() {
+      if ((await readSnapshotCapabilities()).includes('read')) return `can read ${SNAPSHOT_API_PATH}`;
+      throw new SnapshotError('vault_denied', `cannot read ${SNAPSHOT_API_PATH}`);
+    },
+    async canary() {
+      if (canary === undefined) return 'not configured';
+      return await session.withToken((access) => checkCanary(access, canary), signal);
+    },
+    async leadership() {
+      const { role, reason } = await findRole();
+      return `${role}: ${reason}`;
+    },
+  };
+  if (needsMounts)
+    steps['mass_deletion.ignore'] = () => session.withToken(({ run }) => checkMounts(run), signal);
+
+  const skipped = { result: 'skipped', detail: 'a login would use up the wrapped secret_id' } as const;
+  const results: CheckResult[] = [];
+  for (const [check, test] of Object.entries(steps)) {
+    if (checkCredentials && STEPS_THAT_NEED_TOKEN.includes(check)) {
+      results.push({ check, ...skipped });
+      continue;
+    }
+    const result = await runCheck(check, test, signal);
+    results.push(result);
+    if (result.error) break;
+  }
+  return results;
+}
+
+export function toCheckResult(credential: CredentialState, now: Date): CheckResult {
+  const { kind, status, reason, expires_at, lookup_path } = credential;
+  const check = CREDENTIAL_NAMES[kind];
+  if (needsAttention(credential, now))
+    return { check, result: 'FAIL', error: toCredentialError(credential, now) };
+  if (status === 'not checked') return { check, result: 'note', detail: `not checked: ${reason}` };
+  if (lookup_path === undefined) {
+    const detail = expires_at ? `expires at ${formatTime(new Date(expires_at))}` : 'does not expire';
+    return { check, result: 'ok', detail };
+  }
+  const limit = status === 'accepted' ? 'tested by a daily login, but no warning' : 'no warning';
+  const policy = `path "${lookup_path}" { capabilities = ["update"] }`;
+  return { check, result: 'note', detail: `${limit} before it expires. Add this to the policy: ${policy}` };
+}
+
+/**
+ * Checks that the token can use the canary and the secrets next to it, that no real secret is at its path,
+ * and that the secrets engine accepts a write.
+ */
+async function checkCanary({ ask, run }: VaultAccess, canary: CanaryPath): Promise<string> {
+  const { path } = await locateCanary(ask, canary);
+  for (const apiPath of [path, ...CANARY_SIBLINGS.map((sibling) => `${path}-${sibling}`)]) {
+    const granted = await readCapabilitiesAt(run, withCanaryNamespace(canary, apiPath));
+    const canWrite = granted.includes('create') && granted.includes('update');
+    if (canWrite && granted.includes('read')) continue;
+    throw new SnapshotError('refused', `cannot ${canWrite ? 'read' : 'write'} ${apiPath}`, {
+      advice: `add this to the token's policy: ${formatCanaryPolicy(canary, path)}`,
+    });
+  }
+
+  const fieldNames = Object.keys(await readCanary(ask, canary));
+  if (fieldNames.length > 0 && !fieldNames.includes('round_id'))
+    throw new SnapshotError('refused', 'contains a secret, not a canary', {
+      subject: path,
+      advice: 'set "canary" to an unused path: each run overwrites it',
+    });
+
+  // Writing the canary itself could replace the value for a snapshot in progress. So write a secret next to
+  // it, with the value that it already has.
+  const alive = canarySibling(canary, 'alive');
+  await writeCanary(ask, alive, { alive: '0', ...(await readCanary(ask, alive)) });
+  return `can write ${path}`;
+}
+
+async function checkMounts(run: RunCommand): Promise<string> {
+  if ((await readCapabilitiesAt(run, 'sys/mounts')).includes('read')) return 'can read sys/mounts';
+  throw new SnapshotError('refused', 'cannot read sys/mounts, so no secrets engine is ignored', {
+    advice: `add this to the token's policy: path "sys/mounts" { capabilities = ["read"] }`,
+  });
+}
+
+async function readCapabilitiesAt(run: RunCommand, path: string): Promise<readonly string[]> {
+  const granted = await run(api.capabilities(path));
+  return granted.includes('root') ? ['create', 'read', 'update'] : granted;
+}

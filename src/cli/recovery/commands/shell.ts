@@ -1,0 +1,37 @@
+import { writeAuditLog } from '../../../base/host-log.ts';
+import { acceptsNoKeys } from '../../../recovery/recovery-keys.ts';
+import { checkIsolatedServer, withOpenedSnapshot } from '../../../recovery/sandbox/sandbox.ts';
+import { requirePrograms, runShell } from '../../../recovery/sandbox/shell.ts';
+import { getKeys, unlockSnapshot } from '../../../recovery/unlock.ts';
+import { withSnapshot } from '../../../selection/choose.ts';
+import { loadSingleCluster } from '../../clusters/clusters.ts';
+import type { CommandContext } from '../../context.ts';
+import { withRecovery } from '../recovery.ts';
+
+const NO_ROOT_TOKEN_NOTICE =
+  'the cluster had no recovery keys when this snapshot was taken, so the shell gets no root token. ' +
+  'It uses the configured credentials. For more permissions, run "bao login" there, ' +
+  'or see docs/openbao.md#self-initialization';
+
+/**
+ * Opens a snapshot in an isolated server, and runs a shell or a command against it. Returns its exit code.
+ */
+export async function run(context: CommandContext): Promise<number> {
+  const { args: command, flags, host } = context;
+  const loaded = await loadSingleCluster(context);
+  return await withRecovery(loaded, context, 'ask', (recovery) =>
+    withSnapshot(recovery, { ...flags, purpose: 'use data' }, async (verified) => {
+      requirePrograms(recovery, command);
+      if (acceptsNoKeys(recovery, verified)) recovery.print(`${verified.name}: ${NO_ROOT_TOKEN_NOTICE}`);
+      if (recovery.askForKeys) await checkIsolatedServer(recovery, verified);
+      const purpose = command[0] === undefined ? 'a shell' : `the command ${command[0]}`;
+      writeAuditLog(`opens ${verified.name} of ${verified.takenAt.toISOString()} for ${purpose}`, host);
+
+      const withKeys = await getKeys(recovery, verified);
+      const snapshot = await unlockSnapshot(withKeys, verified);
+      return await withOpenedSnapshot(withKeys, snapshot, (opened) =>
+        runShell(withKeys, snapshot, opened, command),
+      );
+    }),
+  );
+}

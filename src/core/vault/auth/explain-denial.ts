@@ -1,0 +1,37 @@
+import { hasCode, type SnapshotError } from '../../../errors.ts';
+import * as api from '../api.ts';
+import { hasCondition } from '../errors.ts';
+import type { Server } from '../http/server.ts';
+import type { TokenInfo } from './login.ts';
+
+const REPLACE_TOKEN_ADVICE = 'replace the token in "token_path" or "token": it has expired or was revoked';
+
+/**
+ * Returns a "permission denied" error with the advice for its real cause. OpenBao responds the same way
+ * whether a token has expired or lacks a policy. To tell the two apart, this lets the token look itself up,
+ * which a valid token can usually do.
+ */
+export async function explainDenial(
+  denial: SnapshotError,
+  { token, isFromLogin, ttlMs }: TokenInfo,
+  server: Server,
+  signal: AbortSignal,
+): Promise<SnapshotError> {
+  // Only a token from `token` or `token_path` needs the advice to replace it. If the token is from a login,
+  // the daemon replaces it automatically.
+  if (isFromLogin || token === undefined) return denial;
+  const lookup = server.run({ ...api.lookUpOwnToken(), token }, signal);
+  const isRejected = await lookup.then(
+    () => false,
+    (error: unknown) => hasCode(error, 'vault_denied'),
+  );
+  if (!isRejected) return denial;
+  // A denied lookup does not prove that the token is invalid, because a valid token without the "default"
+  // policy cannot look itself up either. But if we know its TTL, an earlier lookup has worked, so the token
+  // must have expired or been revoked since.
+  const isCertain = ttlMs > 0 || hasCondition(denial, 'invalid token');
+  const advice = isCertain
+    ? REPLACE_TOKEN_ADVICE
+    : `${REPLACE_TOKEN_ADVICE}. If it is still valid, ${denial.advice}`;
+  return denial.reworded({ advice });
+}

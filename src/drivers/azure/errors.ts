@@ -1,0 +1,77 @@
+import { fieldOf } from '../../base/fields.ts';
+import { type ErrorRules, headerOf } from '../../core/storage/errors.ts';
+
+export const AZURE_ERRORS: ErrorRules = {
+  read: (error) => ({
+    name: headerOf(fieldOf(error, 'response'), 'x-ms-error-code'),
+    isPersistent: wasRetriedBySdk(error),
+  }),
+  meanings: [
+    {
+      name: /^BlobArchived$/,
+      code: 'object_cold',
+      advice: 'restore it from the archive tier with "az storage blob set-tier --tier Hot"',
+    },
+    // Azure sends `InvalidBlockList` if another upload to the same blob was committed first.
+    { name: /^(BlobAlreadyExists|InvalidBlockList)$/, code: 'storage_exists' },
+    { name: /^Md5Mismatch$/, code: 'storage_mismatch' },
+    {
+      name: /^(BlobImmutableDueTo(Policy|LegalHold)|LeaseIdMissing|SnapshotsPresent)$/,
+      code: 'storage_locked',
+    },
+
+    { name: /^AuthenticationFailed$/, code: 'storage_login_failed' },
+    // These are errors of the SDK, and of Microsoft's token service.
+    {
+      name: /^(CredentialUnavailableError|AuthenticationRequiredError|invalid_grant|unauthorized_client)$/,
+      code: 'storage_login_failed',
+    },
+    {
+      name: /^AuthorizationFailure$/,
+      code: 'storage_login_failed',
+      advice:
+        "allow this host's address or subnet in the firewall of the storage account, or use its private endpoint",
+    },
+    {
+      name: /^AuthorizationPermissionMismatch$/,
+      code: 'storage_denied',
+      advice: 'assign the role "Storage Blob Data Contributor" on the container',
+    },
+    {
+      name: /^CannotVerifyCopySource$/,
+      code: 'storage_denied',
+      advice: 'check the firewall of the storage account, and that the credentials can read blobs',
+    },
+
+    {
+      name: /^ContainerNotFound$/,
+      code: 'storage_misconfigured',
+      advice: 'create the bucket or container, or correct its name',
+    },
+    {
+      name: /^BlobUsesCustomerSpecifiedEncryption$/,
+      code: 'storage_misconfigured',
+      advice: 'set "customer_provided_key" to the key that this blob was stored with',
+    },
+    {
+      name: /^EncryptionScopeNotAvailable$/,
+      code: 'storage_misconfigured',
+      advice: 'set "options.encryptionScope" to a scope that exists and is enabled',
+    },
+    // The first message is from Azure's SDK, and the second from the emulator Azurite.
+    {
+      name: /^InvalidHeaderValue$/,
+      text: /^The (provided service version is not enabled|API version \S+ is not supported)/,
+      code: 'storage_misconfigured',
+      advice: 'set "api_version" to a version that this storage account supports, such as "2021-12-02"',
+    },
+  ],
+};
+
+/** The SDK does not retry other statuses, such as 429 or 502, or a response that breaks off. */
+function wasRetriedBySdk(error: unknown): boolean {
+  if (fieldOf(error, 'name') !== 'RestError') return false;
+  const status = fieldOf(error, 'statusCode');
+  const isConnectionLost = /^(ECONNRESET|EPIPE|REQUEST_SEND_ERROR)$/.test(String(fieldOf(error, 'code')));
+  return status === 500 || status === 503 || isConnectionLost;
+}

@@ -1,0 +1,160 @@
+// Besides the canary, the leader's daemon writes its latest snapshot and the time of its last attempt to
+// Vault. A standby cannot see the leader's disk, so this is how it knows whether snapshots are still taken.
+
+import { expect, it, onTestFinished } from 'vitest';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import { snapshotJob } from '../../../../src/core/cluster/jobs/snapshot-job.ts';
+import { SnapshotError } from '../../../../src/errors.ts';
+import { findProblems } from '../../../../src/monitoring/problems/problems.ts';
+import { isReporter } from '../../../../src/monitoring/problems/reporter.ts';
+import { FakeClock } from '../../../support/fakes/fake-clock.ts';
+import { EXAMPLE_FACTS, STANDBY } from '../../../support/fakes/fake-vault.ts';
+import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
+import {
+  CLUSTER_ID,
+  checkNow,
+  createClusterFixture,
+  destinationOf,
+  runFor,
+  snapshotNamesIn,
+  startLoop,
+  startLoopWithRunningClock,
+} from '../../../support/fixtures/cluster-fixture.ts';
+
+const CANARY = { mount: 'secret', path: 'canary', required: false };
+
+/**
+ * Creates a leader and a standby that share Vault's secrets. Each has only a local destination, and `disk` is
+ * that of the leader.
+ */
+async function createLeaderAndStandby(everyMs = HOUR_MS) {
+  const clock = new FakeClock();
+  const disks = [0, 1].map(() => new MemoryStorage({ name: 'disk', kind: 'local', now: () => clock.now() }));
+  const [leader, standby] = await Promise.all(
+    disks.map((disk, index) =>
+      createClusterFixture([destinationOf(disk, { rule: { kind: 'interval', everyMs } })], {
+        clock,
+        canary: CANARY,
+        node: `vault-${index}`,
+      }),
+    ),
+  );
+  standby!.vault.leaderships = [STANDBY];
+  standby!.vault.secrets = leader!.vault.secrets;
+  return { clock, disk: disks[0]!, leader: leader!, standby: standby! };
+}
+
+it('shows a standby the last attempt and the latest snapshot of the leader, even if every destination denies uploads', async () => {
+  const { clock, disk, leader, standby } = await createLeaderAndStandby();
+  await runFor(leader, HOUR_MS / 2);
+  const [name] = snapshotNamesIn(disk);
+  const originalStep = disk.step.bind(disk);
+  disk.step = async (stepName, key, signal) => {
+    if (stepName === 'open') throw new SnapshotError('storage_denied', 'disk: denied');
+    await originalStep(stepName, key, signal);
+  };
+  await runFor(leader, 3 * HOUR_MS);
+
+  const { leader_tried_at = '', destinations } = await checkNow(standby);
+  expect(clock.now().getTime() - Date.parse(leader_tried_at)).toBeLessThanOrEqual(HOUR_MS);
+  expect(destinations[0]?.last).toMatchObject({ name, taken_at: '2026-03-01T12:00:00.000Z' });
+});
+
+it('shows a standby that the leader is alive while an upload takes hours', async () => {
+  const { clock, disk, leader, standby } = await createLeaderAndStandby(DAY_MS);
+  disk.step = async (stepName) => {
+    if (stepName === 'open') throw new SnapshotError('storage_unavailable', 'disk: down');
+  };
+  startLoopWithRunningClock(leader, [snapshotJob(leader.cluster)]);
+  await clock.advance(5.5 * HOUR_MS);
+  const { leader_tried_at = '' } = await checkNow(standby);
+  expect(clock.now().getTime() - Date.parse(leader_tried_at)).toBeLessThanOrEqual(2 * HOUR_MS);
+});
+
+it('does not make a standby forget the latest snapshot when a restore replaces the canary', async () => {
+  const { leader, standby } = await createLeaderAndStandby();
+  await runFor(leader, HOUR_MS / 2);
+  const restoredSecrets = new Map(leader.vault.secrets);
+  await runFor(leader, HOUR_MS);
+  const before = await checkNow(standby);
+
+  standby.vault.secrets = restoredSecrets;
+  const { leader_tried_at, destinations } = await checkNow(standby);
+  expect(leader_tried_at).toBe(before.leader_tried_at);
+  expect(destinations[0]?.last?.taken_at).toBe('2026-03-01T13:00:00.000Z');
+});
+
+it('does not make a standby alert if a restore replaces the canary before the standby has read it', async () => {
+  const { clock, leader, standby } = await createLeaderAndStandby(DAY_MS);
+  const leaderDaemon = startLoop(leader);
+  onTestFinished(leaderDaemon.stop);
+  await clock.advance(HOUR_MS);
+  await checkNow(standby);
+  const restoredSecrets = new Map(leader.vault.secrets);
+  await clock.advance(11 * HOUR_MS + MINUTE_MS);
+  for (const [path, secret] of restoredSecrets) leader.vault.secrets.set(path, secret);
+
+  await clock.advance(3 * HOUR_MS);
+
+  expect(findProblems(await checkNow(standby), clock.now())).toEqual([]);
+});
+
+it('shows a standby each scheduled snapshot within a minute, and a manual one within 15 minutes', async () => {
+  const { clock, leader, standby } = await createLeaderAndStandby();
+  const [leaderDaemon, standbyDaemon] = [startLoop(leader), startLoop(standby)];
+  onTestFinished(leaderDaemon.stop);
+  onTestFinished(standbyDaemon.stop);
+  const latest = () => standbyDaemon.loop.state.destinations[0]?.last?.taken_at;
+  await clock.advance(61 * MINUTE_MS, 2);
+  expect(latest()).toBe('2026-03-01T13:00:00.000Z');
+  await clock.advance(MINUTE_MS, 2);
+  await leaderDaemon.snapshots.request();
+  await clock.advance(15 * MINUTE_MS, 2);
+  expect(latest()).toBe('2026-03-01T13:02:00.000Z');
+});
+
+it("makes a standby alert an hour and a half after the last attempt of the leader's daemon", async () => {
+  const { clock, disk, leader, standby } = await createLeaderAndStandby();
+  const [leaderDaemon, standbyDaemon] = [startLoop(leader), startLoop(standby)];
+  onTestFinished(standbyDaemon.stop);
+  await clock.advance(50 * MINUTE_MS, 2);
+  disk.step = async (stepName) => {
+    if (stepName === 'open') throw new SnapshotError('storage_denied', 'disk: denied');
+  };
+  // The leader's last attempt is a manual one, at a time when no snapshot is due.
+  await leaderDaemon.snapshots.request();
+  await leaderDaemon.stop();
+
+  const alerts = () => {
+    const { state } = standbyDaemon.loop;
+    const problems = findProblems(state, clock.now());
+    return problems
+      .filter((problem) => isReporter(state, problem, clock.now()))
+      .map(({ message }) => message);
+  };
+
+  await clock.advance(89 * MINUTE_MS);
+  expect(alerts()).toEqual([]);
+  await clock.advance(MINUTE_MS);
+  expect(alerts()).toEqual([
+    "no new snapshot since 2026-03-01 12:00:00Z: the leader's daemon has recorded no recent attempt",
+  ]);
+});
+
+it.each([
+  { evidence: '"cluster.id"', id: CLUSTER_ID },
+  { evidence: 'the stored snapshots', id: undefined },
+])('writes nothing to a Vault that is the wrong cluster according to $evidence', async ({ id }) => {
+  const clock = new FakeClock();
+  const disk = new MemoryStorage({ name: 'disk', kind: 'local', now: () => clock.now() });
+  const leader = await createClusterFixture([destinationOf(disk)], { clock, canary: CANARY, id });
+  await runFor(leader, HOUR_MS / 2);
+  expect(snapshotNamesIn(disk)).toHaveLength(1);
+
+  leader.vault.facts = { ...EXAMPLE_FACTS, cluster_id: 'id-of-staging' };
+  leader.vault.secrets = new Map();
+  await runFor(leader, 3 * HOUR_MS);
+
+  expect(leader.state.jobs.snapshot?.failure).toMatchObject({ code: 'refused' });
+  expect([...leader.vault.secrets.keys()]).toEqual([]);
+});

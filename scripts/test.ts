@@ -10,9 +10,9 @@ const ROOT = join(import.meta.dirname, '..');
 /** These folders run if no path is given, except with `--full`, which runs all. */
 const DEFAULT_FOLDERS = ['test/unit/', 'test/integration/', 'test/journeys/'];
 
-/** Each level can run the tests of the levels before it. Its flag is also passed to servers.ts. */
+/** Each level can run the tests of the levels before it. The first is the default. servers.ts has the same flags. */
 const LEVELS = [
-  { flag: '', command: 'npm test --', canRun: (file: string) => !isSystem(file) && !isNightly(file) },
+  { flag: '--quick', command: 'npm test --', canRun: (file: string) => !isSystem(file) && !isNightly(file) },
   { flag: '--system', command: '.ci/run', canRun: (file: string) => !isNightly(file) },
   { flag: '--full', command: 'npm run test:full --', canRun: () => true },
 ] as const;

@@ -123,6 +123,7 @@ function holdJustStored(
   { justStored }: HoldContext,
 ): readonly Hold[] {
   const index = latestFirst.findIndex(({ name }) => name === justStored);
+  if (index < 0) return [];
   return latestFirst.slice(0, index + 1).map(({ name }) => ({ name, why: 'just stored' }));
 }
 

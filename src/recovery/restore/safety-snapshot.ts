@@ -72,9 +72,12 @@ export function keepForAWeek(sources: readonly string[]): KeepRequest {
  * Returns the public keys for the snapshots that a recovery takes itself. If `source`, the snapshot to restore,
  * is encrypted, they are encrypted too, even if the configuration has no "encrypt" key.
  */
-export function chooseRecipients({ values }: Recovery['loaded'], source: Snapshot): Recipients | undefined {
+export function chooseRecipients(
+  { values }: Pick<Recovery['loaded'], 'values'>,
+  source: Pick<Snapshot, 'name' | 'claim'>,
+): Recipients | undefined {
   const { encrypt, identity } = values;
-  const isSourceEncrypted = Boolean(source.claim?.recipients.length);
+  const isSourceEncrypted = source.name.endsWith('.age') || Boolean(source.claim?.recipients.length);
   return encrypt ?? (isSourceEncrypted && identity ? recipientsOf(identity) : undefined);
 }
 

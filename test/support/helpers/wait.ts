@@ -12,6 +12,8 @@ const LONG_INTERVAL_MS = 500;
 export const WAIT_TIMEOUT_MS = 180_000;
 /** The share of a test's time after which its waits fail. The rest is for reading logs and reporting the error. */
 const DEADLINE_SHARE = 0.9;
+/** After the deadline, a new wait fails within this time. */
+const LATE_WAIT_MS = 5_000;
 const LOG_LINES_IN_ERROR = 50;
 
 /** For each running test, this has the functions that fail its pending waits. */
@@ -31,8 +33,9 @@ export async function runWithDeadline(timeoutMs: number, test: () => Promise<unk
   const waits = new Set<() => void>();
   const failWaits = () => {
     for (const fail of waits) fail();
+    timer = setTimeout(failWaits, LATE_WAIT_MS);
   };
-  const timer = timeoutMs > 0 ? setTimeout(failWaits, timeoutMs * DEADLINE_SHARE) : undefined;
+  let timer = timeoutMs > 0 ? setTimeout(failWaits, timeoutMs * DEADLINE_SHARE) : undefined;
   try {
     await pendingWaits.run(waits, test);
   } finally {

@@ -72,7 +72,7 @@ async function loadWith(key: string, value: unknown) {
   return (await loadValid({ 'snapshot.json': { ...BASE, [outer]: changed } })).only;
 }
 
-it('notices a change of any key', async () => {
+it('notices a change of any key that a cluster uses', async () => {
   const before = await loadWith('role_id', BASE.role_id);
   expect(isSameConfiguration(before, await loadWith('role_id', BASE.role_id))).toBe(true);
   const ignored: string[] = [];
@@ -82,7 +82,8 @@ it('notices a change of any key', async () => {
     expect(value, `add a value for ${key}`).toBeDefined();
     if (isSameConfiguration(before, await loadWith(key, value))) ignored.push(key);
   }
-  expect(ignored).toEqual([]);
+  // The daemon applies these keys itself.
+  expect(ignored).toEqual(['listen.address', 'listen.token']);
 });
 
 it('notices a change of the file that any key names, but not a new file in a directory', async () => {

@@ -17,7 +17,7 @@ const SERVERS: Readonly<Record<string, () => Promise<S3Server>>> = {
   Garage: startGarage,
 };
 
-const TESTED = readProviders().filter(({ status }) => status === 'tested');
+const TESTED = readProviders().filter(({ name }) => name in SERVERS);
 
 /** Starts the product and creates the bucket. `open` uses the configuration from docs/providers.md. */
 async function startProvider(name: string, { hasLocks }: { readonly hasLocks: boolean }) {

@@ -1,3 +1,6 @@
+// Creates the clients of a cluster from its configuration. This is where the core gets its drivers: `core/` only
+// knows their interface, and the daemon and the commands call `openCluster`.
+
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import { Semaphore } from './base/async/parallel.ts';

@@ -49,5 +49,5 @@ jobs:
         with:
           path: ~/.cache/vault-snapshotd
           key: vault-${{ hashFiles('test/support/servers/**') }}
-      - run: npm test -- test/journeys test/e2e/recovery test/integration/core/vault/real
+      - run: npm test -- test/journeys test/e2e/selection test/e2e/recovery test/integration/core/vault/real
         env: { VAULT_SNAPSHOTD_TEST_SERVER: vault }

@@ -1,7 +1,11 @@
-// This folder has the larger parts of the `check` command. This file tests one destination: it writes, lists,
-// reads and deletes a probe. It returns one line, a *proof*, for each property of the destination, such as
-// access or an object lock. `check-secret-stores.ts` tests the secret stores that the configuration refers
-// to, and `check-space.ts` the free space.
+// This folder proves that a setup works, for the `check` command. Read `check-vault.ts` first, which tests
+// everything that a snapshot needs from Vault. `cli/commands/check.ts` runs all checks, and prints them.
+//
+// - This file tests one destination: it writes, lists, reads and deletes a probe. It returns one line, a *proof*,
+//   for each property of the destination. `proofs/` tests the locks, keys and storage class of a bucket.
+// - `check-secret-stores.ts` tests the secret stores, and `check-space.ts` the free space.
+// - `check-recovery.ts` warns about what would stop a recovery later. It uses no unseal keys.
+// - `render-settings.ts` shows the settings in effect.
 
 import { bestEffort, withTimeout } from '../base/async/timeout.ts';
 import { keepsEverything } from '../configuration/keys/retention.ts';

@@ -10,7 +10,8 @@ import type { ManifestSummary } from '../core/snapshot/stored-snapshot.ts';
 import { getSealStatus } from '../core/vault/cluster-facts.ts';
 import { connectLeader } from '../core/vault/leader.ts';
 import { SnapshotError } from '../errors.ts';
-import { CREATE_RECOVERY_KEYS_COMMAND } from '../recovery/recovery-keys.ts';
+
+export const CREATE_RECOVERY_KEYS_COMMAND = 'bao operator rotate-keys -init -target=recovery';
 
 /** `node` is what the configured node reports about the cluster. */
 export async function warnIfNoRecoveryKeys(

@@ -2,6 +2,7 @@
 // the token's policies, without changing the canary or taking a snapshot.
 
 import { formatTime } from '../base/units.ts';
+import { authMethodOf } from '../configuration/login.ts';
 import * as api from '../core/vault/api.ts';
 import {
   CREDENTIAL_NAMES,
@@ -9,7 +10,8 @@ import {
   needsAttention,
   toCredentialError,
 } from '../core/vault/auth/expiry.ts';
-import type { Session, VaultAccess } from '../core/vault/auth/session.ts';
+import { readCredentials } from '../core/vault/auth/login.ts';
+import type { VaultAccess } from '../core/vault/auth/session.ts';
 import {
   CANARY_SIBLINGS,
   type CanaryPath,
@@ -22,8 +24,8 @@ import {
 } from '../core/vault/canary.ts';
 import { getSealStatus } from '../core/vault/cluster-facts.ts';
 import { SNAPSHOT_API_PATH } from '../core/vault/errors.ts';
-import type { RunCommand, Server } from '../core/vault/http/server.ts';
-import type { Leadership } from '../core/vault/leader.ts';
+import type { RunCommand } from '../core/vault/http/server.ts';
+import type { Vault } from '../core/vault/vault.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../errors.ts';
 
 export interface CheckResult {
@@ -50,43 +52,55 @@ export async function runCheck(
   }
 }
 
-interface VaultCheckOptions {
-  /** Returns the node to check. If `addr` is a list, that is the leader. */
-  findServer(): Promise<Server>;
-  readonly authMethod: string;
+export interface CheckOptions {
+  readonly canary?: CanaryPath | undefined;
   /**
-   * Checks the credentials without logging in. It is only set if a login would use up the daemon's wrapped
-   * secret ID. The steps that need a token are then skipped.
+   * Whether the configuration key `mass_deletion.ignore` is set, for which the token must be able to read
+   * `sys/mounts`.
    */
-  readonly checkCredentials: (() => Promise<string>) | undefined;
-  readonly session: Session;
-  readonly canary: CanaryPath | undefined;
+  readonly needsMounts?: boolean;
   /**
-   * Whether the configuration key `mass_deletion.ignore` is set. It names secrets engines by their paths, so
-   * the token must be able to read `sys/mounts`.
+   * Asks the running daemon whether it is logged in. If so, it is no error that the wrapped secret ID is used
+   * up, because the daemon has used it.
    */
-  readonly needsMounts: boolean;
-  findRole(): Promise<Leadership>;
+  readonly isDaemonLoggedIn?: () => Promise<boolean>;
 }
 
 const STEPS_THAT_NEED_TOKEN = ['snapshot policy', 'canary', 'mass_deletion.ignore'];
 const REPLACE_TOKEN_ADVICE = 'replace the token: it has expired, was revoked, or lacks the "default" policy';
 
-/** Stops at the first failure, because the later checks would fail for the same reason. */
+/** Checks the steps of a snapshot, and then when the credentials expire. */
 export async function checkVault(
-  { findServer, authMethod, checkCredentials, session, canary, needsMounts, findRole }: VaultCheckOptions,
+  vault: Vault,
+  options: CheckOptions,
   signal: AbortSignal,
 ): Promise<readonly CheckResult[]> {
+  const results = await checkSteps(vault, options, signal);
+  const credentials = await vault.checkCredentials([], signal);
+  const now = vault.internals().deps.clock.now();
+  return [...results, ...credentials.map((credential) => toCheckResult(credential, now))];
+}
+
+/** Stops at the first failure, because the later checks would fail for the same reason. */
+async function checkSteps(
+  vault: Vault,
+  { canary, needsMounts, isDaemonLoggedIn }: CheckOptions,
+  signal: AbortSignal,
+): Promise<readonly CheckResult[]> {
+  const { settings, session, findServer } = vault.internals();
+  const authMethod = authMethodOf(settings);
+  // A login would use up the daemon's wrapped secret ID, so the steps that need a token are then skipped.
+  const isWrapped = authMethod === 'approle' && settings.vault_auth_options?.wrapped;
   const readSnapshotCapabilities = () =>
     session.withToken(({ run }) => readCapabilitiesAt(run, SNAPSHOT_API_PATH), signal);
   const steps: Record<string, () => Promise<string>> = {
     async connection() {
-      const server = await findServer();
+      const server = await findServer(signal);
       const { version } = await server.run(api.sealStatus(), signal);
       return `${server.endpoint.address}${version ? `, version ${version}` : ''}`;
     },
     async 'seal and storage'() {
-      const { type } = await getSealStatus(await findServer(), signal);
+      const { type } = await getSealStatus(await findServer(signal), signal);
       if (type === 'shamir') return 'unsealed, raft';
       const advice =
         type === 'static'
@@ -95,7 +109,7 @@ export async function checkVault(
       return `auto-unseal (${type}), raft. ${advice}: without it, snapshots only open with an emergency kit`;
     },
     async 'auth method'() {
-      if (checkCredentials) return await checkCredentials();
+      if (isWrapped) return await checkWrappedSecretId(vault, isDaemonLoggedIn, signal);
       await readSnapshotCapabilities().catch((error: unknown) => {
         // A token from a login is new, so only its policies can be the cause.
         const mightBeInvalid = hasCode(error, 'vault_denied') && !session.activeToken?.isFromLogin;
@@ -112,7 +126,7 @@ export async function checkVault(
       return await session.withToken((access) => checkCanary(access, canary), signal);
     },
     async leadership() {
-      const { role, reason } = await findRole();
+      const { role, reason } = await vault.leadership(signal);
       return `${role}: ${reason}`;
     },
   };
@@ -122,7 +136,7 @@ export async function checkVault(
   const skipped = { result: 'skipped', detail: 'a login would use up the wrapped secret_id' } as const;
   const results: CheckResult[] = [];
   for (const [check, test] of Object.entries(steps)) {
-    if (checkCredentials && STEPS_THAT_NEED_TOKEN.includes(check)) {
+    if (isWrapped && STEPS_THAT_NEED_TOKEN.includes(check)) {
       results.push({ check, ...skipped });
       continue;
     }
@@ -133,7 +147,26 @@ export async function checkVault(
   return results;
 }
 
-export function toCheckResult(credential: CredentialState, now: Date): CheckResult {
+/**
+ * Checks the wrapping token without unwrapping it, because a token can only be unwrapped once, and the
+ * daemon still needs it.
+ */
+async function checkWrappedSecretId(
+  vault: Vault,
+  isDaemonLoggedIn: CheckOptions['isDaemonLoggedIn'],
+  signal: AbortSignal,
+): Promise<string> {
+  const { settings, deps, findServer } = vault.internals();
+  try {
+    await readCredentials(await findServer(signal), settings, { ...deps, unwrapped: undefined }, signal);
+    return 'approle: the wrapped secret_id is valid and still unused';
+  } catch (error) {
+    if (!hasCode(error, 'vault_login_failed') || !(await isDaemonLoggedIn?.())) throw error;
+    return 'approle: the daemon has used the wrapped secret_id and is logged in';
+  }
+}
+
+function toCheckResult(credential: CredentialState, now: Date): CheckResult {
   const { kind, status, reason, expires_at, lookup_path } = credential;
   const check = CREDENTIAL_NAMES[kind];
   if (needsAttention(credential, now))

@@ -77,7 +77,7 @@ export function writesLog({ name, flags, host }: Pick<CommandContext, 'name' | '
   return name === 'daemon' && (flags.json === true || !host.isStdoutTerminal || !host.isStderrTerminal);
 }
 
-/** What each file in `commands/` exports. */
+/** What each file in `commands/` and `recovery/commands/` exports. */
 export interface CommandFile {
   /** Runs the command. Returns its result, or only an exit code if there is nothing to print. */
   run(context: CommandContext): Promise<Result | number>;

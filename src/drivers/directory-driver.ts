@@ -3,6 +3,7 @@
 // its final name when it is complete. So nobody ever sees half a snapshot.
 
 import { dirname, join } from 'node:path/posix';
+import { batchesOf } from '../base/async/batches.ts';
 import { inParallel, Semaphore } from '../base/async/parallel.ts';
 import { timedOut, withGracePeriod, withTimeout } from '../base/async/timeout.ts';
 import type { Disk } from '../base/file-system.ts';
@@ -62,7 +63,6 @@ export interface FileAccess {
 const CLEANUP_TIMEOUT_MS = 10_000;
 /** How much of that time a stopped upload waits for the server to close the file, before it disconnects. */
 const CLOSE_TIMEOUT_MS = 5_000;
-const BATCH_SIZE = 32;
 
 export function createDirectoryDriver(root: string, files: FileAccess, processes: Processes): Driver {
   const { freeSpace, measureDisk } = files;
@@ -213,21 +213,4 @@ export function createDirectoryDriver(root: string, files: FileAccess, processes
       return removedUrls;
     },
   };
-}
-
-/**
- * The last batch can be empty. The batches are small, so that a slow listing shows progress before its caller
- * times out.
- */
-export async function* batchesOf<Item>(
-  items: Iterable<Item> | AsyncIterable<Item>,
-): AsyncGenerator<readonly Item[], void, undefined> {
-  let batch: Item[] = [];
-  for await (const item of items) {
-    batch.push(item);
-    if (batch.length < BATCH_SIZE) continue;
-    yield batch;
-    batch = [];
-  }
-  yield batch;
 }

@@ -1,13 +1,13 @@
-// A *driver* stores objects at one type of destination, such as a local directory or an S3 bucket. It
-// implements `Driver` from `../core/storage/contract.ts` and throws the errors of its library. `Storage` wraps each
-// driver, adds timeouts and translates those errors. This file lists the drivers and opens a destination with
-// the right driver.
+// This folder has a *driver* for each type of destination, such as a local directory or an S3 bucket. Read
+// `core/storage/contract.ts` first, which has the interface that they implement. A driver throws the errors of its
+// library. `Storage` wraps it, adds timeouts and translates those errors. This file lists the drivers and opens a
+// destination with the right one.
 //
 // - `local/`, `sftp/` and `ftps/` store files in a directory. They only provide file access, which
 //   `directory-driver.ts` turns into a driver. `file-server.ts` has the configuration keys and the connection
 //   pool that SFTP and FTPS share.
 // - `s3/`, `gcs/` and `azure/` store objects in a bucket, with the SDK of each cloud. They share
-//   `http-agent.ts` for connections, and `login-timeout.ts` for credentials.
+//   `parts.ts` for uploads, `http-agent.ts` for connections, and `login-timeout.ts` for credentials.
 // - `restic/` runs restic or rustic to store objects in a repository.
 //
 // The *Lucretius agent*, which some comments mention, is `vault_raft_snapshot_agent`. This daemon replaces

@@ -7,11 +7,10 @@
 // memory depends on neither the size nor the number of the parts. Only a source without a local file, such as
 // a copy from another destination, is kept in memory in between.
 
-import { createHash } from 'node:crypto';
 import { Readable, type Writable } from 'node:stream';
-import { crc32 } from 'node:zlib';
 import { Fingerprint } from '../base/async/fingerprint.ts';
 import { anySignal } from '../base/async/timeout.ts';
+import { createSha256, type Digest } from '../base/digest.ts';
 import { writeBody } from '../base/http/client.ts';
 import type { GrowingFile } from '../core/snapshot/receive.ts';
 import { changedDataError } from '../core/snapshot/spool.ts';
@@ -283,28 +282,6 @@ export async function measureParts(upload: PartedUpload, signal: AbortSignal): P
     signal,
   );
   return parts;
-}
-
-interface Digest {
-  update(bytes: Uint8Array): unknown;
-  digest(): Buffer;
-}
-
-export const createMd5 = (): Digest => createHash('md5');
-export const createSha256 = (): Digest => createHash('sha256');
-
-export function createCrc32(): Digest {
-  let sum = 0;
-  return {
-    update(bytes: Uint8Array) {
-      sum = crc32(bytes, sum);
-    },
-    digest() {
-      const bytes = Buffer.alloc(4);
-      bytes.writeUInt32BE(sum);
-      return bytes;
-    },
-  };
 }
 
 interface Algorithm {

@@ -4,11 +4,10 @@
 // Only later snapshots contain those keys. But an emergency kit contains the cluster's root key, which stays the
 // same. So a kit that is made from a later snapshot opens the earlier ones, too.
 
+import { CREATE_RECOVERY_KEYS_COMMAND } from '../check/check-recovery.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../core/snapshot/archive/archive-contents.ts';
 import { SnapshotError } from '../errors.ts';
 import type { Recovery, SealedSnapshot } from './recovery.ts';
-
-export const CREATE_RECOVERY_KEYS_COMMAND = 'bao operator rotate-keys -init -target=recovery';
 
 const NO_RECOVERY_KEYS_ADVICE =
   `if it still has none, create them with "${CREATE_RECOVERY_KEYS_COMMAND}". ` +

@@ -12,10 +12,11 @@
 
 import { hasUnknownSeal } from '../core/snapshot/archive/unknown-contents.ts';
 import type { SnapshotError } from '../errors.ts';
+import { confirmOrThrow } from '../selection/context.ts';
 import type { Snapshot } from '../selection/read-snapshot.ts';
-import { findForgedSums } from '../selection/warning-signs.ts';
 import { replaceKms } from './barrier/emergency-kit.ts';
-import { confirmOrThrow, type Recovery } from './recovery.ts';
+import { findForgedSums } from './forged-sums.ts';
+import type { Recovery } from './recovery.ts';
 import { acceptsNoKeys } from './recovery-keys.ts';
 
 /** Returns a recovery that has all its keys. If people have to type them, asks for those of `snapshots`. */

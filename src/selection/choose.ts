@@ -1,12 +1,14 @@
-// This folder decides which stored snapshot a recovery uses, and reads it. Start with `withSnapshot` in this
-// file.
+// This folder selects a stored snapshot, downloads it and verifies it. Every recovery begins here, but nothing in
+// this folder uses unseal keys. Start with `withSnapshot` in this file.
 //
 // Two things must stay true. Older data is never used while newer data exists or might exist, unless the
 // operator has chosen that. And a snapshot that might be an old snapshot that an attacker has stored under a
 // new name is only used after a confirmation.
 //
+// - `context.ts` has what a command passes in.
 // - `timeline.ts` describes every snapshot that is known to have existed, and `read-timeline.ts` collects them,
 //   with the help of `./live-canary.ts`. `candidates.ts` describes the copies that a recovery can try.
+// - `expected-snapshots.ts` finds out which snapshots a destination should have.
 // - `timeline-walk.ts` goes back through the timeline, and `read-snapshot.ts` downloads and verifies a copy.
 // - `decide.ts` says whether to use a snapshot, to ask, or to refuse.
 // - `other-nodes.ts` says whether another node might have snapshots on its own disk.
@@ -17,9 +19,9 @@
 import { formatTime } from '../base/units.ts';
 import type { Spool } from '../core/snapshot/spool.ts';
 import { hasCode, SnapshotError } from '../errors.ts';
-import { confirmOrThrow, type Recovery } from '../recovery/recovery.ts';
 import type { Candidate } from './candidates.ts';
 import { confirmNotFromClone } from './clone-check.ts';
+import { confirmOrThrow, type SelectionContext } from './context.ts';
 import { findDeletionWarning } from './deletion-warning.ts';
 import { fetchCandidate, type Snapshot } from './read-snapshot.ts';
 import { limitGaps, refuseOtherCluster, TimelineWalk, type WalkRequest } from './timeline-walk.ts';
@@ -30,17 +32,17 @@ import { findSignOfReplay } from './warning-signs.ts';
  * The snapshot can only be read until `work` has finished. This uses no unseal keys: see `../recovery/unlock.ts`.
  */
 export async function withSnapshot<Result>(
-  recovery: Recovery,
+  context: SelectionContext,
   request: WalkRequest,
   work: (snapshot: Snapshot) => Promise<Result>,
 ): Promise<Result> {
-  const walk = await TimelineWalk.start(recovery, request, 'whole snapshot');
-  return await withLatestIntact(recovery, walk, async (snapshot) => {
-    const refusal = request.purpose === 'inspect' ? undefined : await walk.findRefusal(recovery, snapshot);
+  const walk = await TimelineWalk.start(context, request, 'whole snapshot');
+  return await withLatestIntact(context, walk, async (snapshot) => {
+    const refusal = request.purpose === 'inspect' ? undefined : await walk.findRefusal(context, snapshot);
     if (!refusal) return await work(snapshot);
     // The command in the refusal names the snapshot, so it will not get this warning.
-    const warning = await findDeletionWarning(snapshot, request, recovery.signal);
-    if (warning) recovery.print(`${warning.message}: ${warning.fix}`);
+    const warning = await findDeletionWarning(snapshot, request, context.signal);
+    if (warning) context.print(`${warning.message}: ${warning.fix}`);
     throw refusal;
   });
 }
@@ -50,43 +52,43 @@ export async function withSnapshot<Result>(
  * `walk.findRefusal` before it uses any data.
  */
 export async function withLatestIntact<Result>(
-  recovery: Recovery,
+  context: SelectionContext,
   walk: TimelineWalk,
   work: (snapshot: Snapshot) => Promise<Result>,
 ): Promise<Result> {
-  const read = (candidate: Candidate) => download(recovery, candidate, walk.request);
-  for await (const { snapshot, spool } of walk.readEach(recovery, read)) {
+  const read = (candidate: Candidate) => download(context, candidate, walk.request);
+  for await (const { snapshot, spool } of walk.readEach(context, read)) {
     try {
       const skipped = limitGaps(walk.listSkipped(snapshot));
-      const checked = await confirmNotReplayed(recovery, walk, { ...snapshot, skipped });
-      await confirmNotFromClone(recovery, walk, checked);
+      const checked = await confirmNotReplayed(context, walk, { ...snapshot, skipped });
+      await confirmNotFromClone(context, walk, checked);
       return await work(checked);
     } finally {
-      await removeSpool(recovery, spool);
+      await removeSpool(context, spool);
     }
   }
   throw explainNoSnapshot(walk);
 }
 
 /** Downloads and verifies a copy. The caller has to remove the spool. */
-async function download(recovery: Recovery, candidate: Candidate, { isSpoolOptional }: WalkRequest) {
+async function download(context: SelectionContext, candidate: Candidate, { isSpoolOptional }: WalkRequest) {
   const fetchInto = (spool: Spool | undefined) =>
-    recovery.progress.track(`reading ${candidate.name}`, (onProgress) =>
-      fetchCandidate(candidate, recovery, { spool, onBytes: (bytes) => onProgress(bytes, candidate.size) }),
+    context.progress.track(`reading ${candidate.name}`, (onProgress) =>
+      fetchCandidate(candidate, context, { spool, onBytes: (bytes) => onProgress(bytes, candidate.size) }),
     );
   let spool: Spool | undefined;
   try {
-    spool = await recovery.spools.open();
+    spool = await context.spools.open();
     return { snapshot: await fetchInto(spool), spool };
   } catch (error) {
-    await removeSpool(recovery, spool);
+    await removeSpool(context, spool);
     if (!isSpoolOptional || !hasCode(error, 'spool_failed')) throw error;
     return { snapshot: await fetchInto(undefined), spool: undefined };
   }
 }
 
 /** A failure to remove the temporary file is only printed, so that it does not hide the command's result. */
-async function removeSpool({ print }: Recovery, spool: Spool | undefined): Promise<void> {
+async function removeSpool({ print }: SelectionContext, spool: Spool | undefined): Promise<void> {
   await spool?.remove().catch((error: Error) => print(error.message));
 }
 
@@ -96,21 +98,21 @@ async function removeSpool({ print }: Recovery, spool: Spool | undefined): Promi
  * checked, because `verify --sign` has no unseal keys to do that.
  */
 export async function confirmNotReplayed(
-  recovery: Recovery,
+  context: SelectionContext,
   { request, timeline }: TimelineWalk,
   snapshot: Snapshot,
 ): Promise<Snapshot> {
   const { name, trust, claim } = snapshot;
   if (trust === 'unsigned') {
-    recovery.print(`${name}: is not signed, so it might have been replaced`);
-    refuseOtherCluster(recovery, timeline, claim);
+    context.print(`${name}: is not signed, so it might have been replaced`);
+    refuseOtherCluster(context, timeline, claim);
   }
   if (request.snapshot) return { ...snapshot, forgeryCheck: 'warn' };
 
   const forgeryCheck = request.purpose === 'inspect' ? 'warn' : 'ask';
   const doubt = trust === 'signed' ? undefined : findSignOfReplay(snapshot, timeline.listed);
-  if (doubt && forgeryCheck === 'warn') recovery.print(doubt.message);
-  else if (doubt) await confirmOrThrow(recovery, doubt, `Use ${name}?`);
+  if (doubt && forgeryCheck === 'warn') context.print(doubt.message);
+  else if (doubt) await confirmOrThrow(context, doubt, `Use ${name}?`);
   return { ...snapshot, forgeryCheck, doubt };
 }
 

@@ -15,7 +15,7 @@ import { timeOfFile } from '../core/snapshot/name.ts';
 import * as api from '../core/vault/api.ts';
 import { getSealStatus } from '../core/vault/cluster-facts.ts';
 import { SnapshotError } from '../errors.ts';
-import { confirmOrThrow, type Recovery } from '../recovery/recovery.ts';
+import { confirmOrThrow, type SelectionContext } from './context.ts';
 import type { Snapshot } from './read-snapshot.ts';
 import type { ListedSnapshot, Timeline } from './timeline.ts';
 import type { TimelineWalk } from './timeline-walk.ts';
@@ -23,7 +23,7 @@ import { isTooOldToCompare } from './warning-signs.ts';
 
 /** Warns if the snapshot might be from a clone of the cluster. A recovery then needs a confirmation. */
 export async function confirmNotFromClone(
-  recovery: Recovery,
+  context: SelectionContext,
   { request, timeline }: TimelineWalk,
   snapshot: Snapshot,
 ): Promise<void> {
@@ -32,13 +32,13 @@ export async function confirmNotFromClone(
   if (request.snapshot || snapshot.doubt) return;
   // The running cluster names this snapshot as its own.
   if (snapshot.name === timeline.announcedName) return;
-  const sign = findSignOfClone(snapshot.name, listed, await readLivePosition(recovery, snapshot, timeline));
+  const sign = findSignOfClone(snapshot.name, listed, await readLivePosition(context, snapshot, timeline));
   if (sign === undefined) return;
   const usesData = request.purpose === 'use data' || request.purpose === 'pod bootstrap';
   // A cluster that is lost again soon after a bootstrap has the same sign, and must still come back unattended.
-  const hasNoWayToCheck = !recovery.live && !recovery.confirm && seesAllSnapshots;
-  if (usesData && !hasNoWayToCheck) await confirmOrThrow(recovery, sign, `Use ${snapshot.name}?`);
-  else recovery.print(sign.message);
+  const hasNoWayToCheck = !context.live && !context.confirm && seesAllSnapshots;
+  if (usesData && !hasNoWayToCheck) await confirmOrThrow(context, sign, `Use ${snapshot.name}?`);
+  else context.print(sign.message);
 }
 
 /** Returns why a snapshot might be from a clone. `live` is the position of the running cluster, if there is one. */
@@ -95,11 +95,11 @@ export function findSignOfClone(
 
 /** Returns undefined if there is no running cluster, or if it has another cluster ID than the snapshot. */
 async function readLivePosition(
-  recovery: Recovery,
+  context: SelectionContext,
   { manifest }: Snapshot,
   { listed, announcedName }: Timeline,
 ): Promise<Position | undefined> {
-  const { live, signal } = recovery;
+  const { live, signal } = context;
   if (!live) return undefined;
   const { server } = live.server;
   const [{ cluster_id }, { raft_applied_index, leader_cluster_address }] = await Promise.all([

@@ -13,13 +13,13 @@ import type { SavedMemory } from '../core/cluster/state/saved-memories.ts';
 import { snapshotNameOf, takenAt, timeOfFile } from '../core/snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../core/snapshot/stored-snapshot.ts';
 import { formatMessage, SnapshotError, toExpectedError } from '../errors.ts';
-import type { Recovery } from '../recovery/recovery.ts';
+import type { SelectionContext } from './context.ts';
 import type { GapKind, TimelineGap } from './decide.ts';
 
 const LIST_ADVICE = 'run "vault-snapshotd list", and check that no recent snapshot is missing';
 
 /** Returns this host's memories of all destinations, and a gap for each state file that cannot be read. */
-export async function recallDestinations({ recallMemories }: Pick<Recovery, 'recallMemories'>) {
+export async function recallDestinations({ recallMemories }: Pick<SelectionContext, 'recallMemories'>) {
   const { memories, failures } = await recallMemories();
   const advice = `${LIST_ADVICE}. Then delete that file if it is damaged`;
   const memoryGaps = failures.map((reason) => toGap('no state', reason, { advice }));

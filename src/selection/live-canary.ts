@@ -8,15 +8,15 @@ import { Session } from '../core/vault/auth/session.ts';
 import { canarySibling, parseAnnouncement, readCanary } from '../core/vault/canary.ts';
 import type { VaultRequest } from '../core/vault/http/server.ts';
 import { hasCode, SnapshotError } from '../errors.ts';
-import type { Recovery } from '../recovery/recovery.ts';
+import type { SelectionContext } from './context.ts';
 
 /**
  * Runs `read` with the operator's token. If Vault denies that token, runs `read` again with the daemon's
  * credentials. That is acceptable because `read` only reads the canary, which is not confidential.
- * `recovery.live` must be set.
+ * `context.live` must be set.
  */
 export async function withCanaryAccess<Result>(
-  { loaded, host, live }: Recovery,
+  { loaded, host, live }: SelectionContext,
   read: (ask: VaultRequest) => Promise<Result>,
   signal: AbortSignal,
 ): Promise<Result> {
@@ -34,11 +34,11 @@ export async function withCanaryAccess<Result>(
  * Returns the name, node and time of the cluster's latest snapshot. The daemon records them in Vault, in a KV
  * secret next to the canary. Returns undefined if no canary is configured, or if that secret cannot be read.
  */
-export async function readAnnouncedSnapshot(recovery: Recovery) {
-  const { canary } = recovery.loaded.values;
-  if (!recovery.live || !canary) return undefined;
+export async function readAnnouncedSnapshot(context: SelectionContext) {
+  const { canary } = context.loaded.values;
+  if (!context.live || !canary) return undefined;
   const read = async (ask: VaultRequest) =>
     parseAnnouncement(await readCanary(ask, canarySibling(canary, 'latest')));
-  const announced = await bestEffort((signal) => withCanaryAccess(recovery, read, signal), recovery.signal);
+  const announced = await bestEffort((signal) => withCanaryAccess(context, read, signal), context.signal);
   return announced instanceof SnapshotError ? undefined : announced;
 }

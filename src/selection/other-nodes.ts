@@ -11,7 +11,7 @@ import { graceMs } from '../core/cluster/due.ts';
 import { connect } from '../core/vault/http/server.ts';
 import { findRole, thisHost } from '../core/vault/leader.ts';
 import { SnapshotError } from '../errors.ts';
-import type { Recovery } from '../recovery/recovery.ts';
+import type { SelectionContext } from './context.ts';
 import { mightHideData, type TimelineGap } from './decide.ts';
 import type { Snapshot } from './read-snapshot.ts';
 import { listClusterIds, type Timeline, UNKNOWN_TIME } from './timeline.ts';
@@ -22,7 +22,7 @@ export class OtherNodes {
 
   /** Returns a gap if they might have a newer snapshot than this one, or without one, any snapshot. */
   async findGap(
-    recovery: Recovery,
+    context: SelectionContext,
     timeline: Timeline,
     snapshot?: Snapshot,
   ): Promise<TimelineGap | undefined> {
@@ -30,21 +30,21 @@ export class OtherNodes {
       ? snapshot.summary.meta.servers.length > 1
       : timeline.listed.some(({ manifest }) => manifest && manifest.raft_nodes.length > 1);
     if (!hasSeveralNodes) return undefined;
-    return await this.findGapSince(recovery, snapshot?.takenAt, listClusterIds(timeline)[0]);
+    return await this.findGapSince(context, snapshot?.takenAt, listClusterIds(timeline)[0]);
   }
 
   /** Returns a gap if another node might have stored a snapshot since this time, or without one, ever. */
   async findGapSince(
-    recovery: Recovery,
+    context: SelectionContext,
     time: Date | undefined,
     clusterId?: string,
   ): Promise<TimelineGap | undefined> {
-    const { addr } = recovery.loaded.values;
+    const { addr } = context.loaded.values;
     // With a list of URLs, one daemon takes all snapshots.
     if (typeof addr !== 'string') return undefined;
-    if (!recovery.destinations.some(({ storage }) => storage.definition.isLocal)) return undefined;
+    if (!context.destinations.some(({ storage }) => storage.definition.isLocal)) return undefined;
 
-    this.#tenure ??= readTenure(recovery, addr, clusterId);
+    this.#tenure ??= readTenure(context, addr, clusterId);
     const tenure = await this.#tenure;
     if (time && tenure instanceof Date && tenure < time) return undefined;
     const reason =
@@ -62,7 +62,7 @@ export class OtherNodes {
 
 /** Returns since when this host has been the leader of the cluster, or why that is not known. */
 async function readTenure(
-  { loaded, signal }: Recovery,
+  { loaded, signal }: SelectionContext,
   addr: string,
   clusterId: string | undefined,
 ): Promise<Date | string> {
@@ -83,14 +83,14 @@ async function readTenure(
  * the schedule expects a newer snapshot than the latest one here, and there is a place where that could be.
  */
 export function findOverdue(
-  recovery: Recovery,
+  context: SelectionContext,
   timeline: Timeline,
   before: Date | undefined,
 ): TimelineGap | undefined {
   const latest = timeline.entries.find(({ gaps }) => gaps.every(mightHideData))?.takenAt;
   if (!latest || latest <= UNKNOWN_TIME || timeline.seesAllSnapshots) return undefined;
-  const now = recovery.host.clock.now();
-  const isOnSchedule = recovery.destinations.every(
+  const now = context.host.clock.now();
+  const isOnSchedule = context.destinations.every(
     ({ rule }) =>
       Number(before ?? now) - Number(latest) <=
       intervalMs(rule, latest) + graceMs(rule, latest.toISOString()),

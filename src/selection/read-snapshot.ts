@@ -2,6 +2,7 @@
 
 import { type Content, StreamHash } from '../base/async/chunks.ts';
 import { type ArchiveSummary, verifyArchive } from '../core/snapshot/archive/archive.ts';
+import type { OnRecord } from '../core/snapshot/archive/archive-contents.ts';
 import { requireKnownContents } from '../core/snapshot/archive/unknown-contents.ts';
 import { openArchive } from '../core/snapshot/encryption.ts';
 import type { Manifest } from '../core/snapshot/manifest.ts';
@@ -9,14 +10,16 @@ import { changedDataError, type Spool } from '../core/snapshot/spool.ts';
 import { verifySnapshot } from '../core/snapshot/verify.ts';
 import { isDamage } from '../core/storage/snapshots/markers.ts';
 import { formatMessage, SnapshotError, toExpectedError } from '../errors.ts';
-import type { EmergencyKit } from '../recovery/barrier/emergency-kit.ts';
-import type { SecretReader } from '../recovery/barrier/secret-reader.ts';
-import type { Recovery } from '../recovery/recovery.ts';
 import type { Candidate, Manifests } from './candidates.ts';
+import type { SelectionContext } from './context.ts';
 import type { TimelineGap } from './decide.ts';
 
-/** `finish` returns true if it needs to see all records once more. */
-type RecordReader = Pick<SecretReader, 'onRecord' | 'finish'>;
+/** Receives the records of an archive, which Vault has encrypted. */
+interface RecordReader {
+  readonly onRecord: OnRecord;
+  /** Ends a pass. Returns true if the reader needs to see all records once more. */
+  finish(archive: ArchiveSummary): boolean;
+}
 
 /** The snapshot that a recovery has chosen. Every byte of it was verified. */
 export interface Snapshot extends Pick<Candidate, 'name' | 'destination' | 'trust'>, Manifests {
@@ -28,10 +31,10 @@ export interface Snapshot extends Pick<Candidate, 'name' | 'destination' | 'trus
    */
   readonly seal: ArchiveSummary['seal'];
   /**
-   * The emergency kit with which the recovery keys open this auto-unseal snapshot without its KMS. If a kit
-   * is used, `summary` already has the kit's seal records instead of the archive's.
+   * Describes the emergency kit with which the recovery keys open this auto-unseal snapshot without its KMS.
+   * If a recovery uses a kit, `summary` already has the kit's seal records instead of the archive's.
    */
-  readonly kit?: EmergencyKit;
+  readonly kit?: { readonly made_at: string; readonly isTemporary?: boolean };
   /** Whether a server gets the snapshot without its audit devices. This is only for an isolated server. */
   readonly omitsAuditDevices?: boolean;
   /** Yields the archive as Vault sent it, from the beginning each time. */
@@ -53,7 +56,7 @@ interface FetchOptions {
 /** Downloads a candidate, and verifies every byte on its way to the spool or to `reader`. */
 export async function fetchCandidate(
   { name, destination, trust, takenAt, readManifests, read }: Candidate,
-  { loaded, signal }: Recovery,
+  { loaded, signal }: SelectionContext,
   { spool, reader, onBytes }: FetchOptions,
 ): Promise<Snapshot> {
   const { identity } = loaded.values;
@@ -91,17 +94,21 @@ function toSeal({ seal_type: type, seal_shares: shares, seal_threshold: threshol
   return { type, shares, threshold };
 }
 
-export async function readRecords(recovery: Recovery, snapshot: Snapshot, reader: RecordReader) {
+export async function readRecords(context: SelectionContext, snapshot: Snapshot, reader: RecordReader) {
   requireKnownContents(snapshot.name, snapshot.summary.unknownContents);
   try {
-    await passRecords(recovery, snapshot, reader);
+    await passRecords(context, snapshot, reader);
   } catch (error) {
-    throw explainFault(toExpectedError(error, recovery.signal), snapshot);
+    throw explainFault(toExpectedError(error, context.signal), snapshot);
   }
 }
 
 /** Passes all records to the reader, as often as it needs them. Unlike `readRecords`, this explains no errors. */
-export async function passRecords({ signal, progress }: Recovery, snapshot: Snapshot, reader: RecordReader) {
+export async function passRecords(
+  { signal, progress }: SelectionContext,
+  snapshot: Snapshot,
+  reader: RecordReader,
+) {
   const { onRecord } = reader;
   await progress.track(`searching ${snapshot.name}`, async (onProgress) => {
     while (reader.finish(await verifyArchive(snapshot.read(signal), { onRecord, onProgress })));

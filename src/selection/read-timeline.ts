@@ -13,8 +13,8 @@ import type { SavedMemory } from '../core/cluster/state/saved-memories.ts';
 import { takenAt } from '../core/snapshot/name.ts';
 import { isInFuture, MAX_CLOCK_SKEW_MS } from '../core/snapshot/stored-snapshot.ts';
 import { ignoreFailure, SnapshotError, toExpectedError } from '../errors.ts';
-import type { Recovery } from '../recovery/recovery.ts';
 import { findNamed, isUnsigned, openArchiveFile, type SnapshotSelector } from './candidates.ts';
+import type { SelectionContext } from './context.ts';
 import type { TimelineGap } from './decide.ts';
 import { readExpectedSnapshots, recallDestinations } from './expected-snapshots.ts';
 import { readAnnouncedSnapshot } from './live-canary.ts';
@@ -39,37 +39,37 @@ const MANIFEST_DELAY_MS = 1_000;
  * destination has responded.
  */
 export async function readTimeline(
-  recovery: Recovery,
+  context: SelectionContext,
   { snapshot, before }: SnapshotSelector,
   depth: 'recent' | 'all' = 'recent',
 ): Promise<Timeline> {
-  if (snapshot) return await readNamed(recovery, snapshot);
+  if (snapshot) return await readNamed(context, snapshot);
   const limit = depth === 'all' ? Number.POSITIVE_INFINITY : FIRST_PAGE_SIZE;
-  const timeline = await listTimeline(recovery, before, limit);
+  const timeline = await listTimeline(context, before, limit);
   const [latest] = timeline.entries;
   const isBeingStored =
     latest?.candidates.every(isUnsigned) && latest.gaps.some(({ kind }) => kind === 'being stored');
   if (!isBeingStored) return timeline;
-  await pause(MANIFEST_DELAY_MS, recovery.signal);
-  return await listTimeline(recovery, before, limit);
+  await pause(MANIFEST_DELAY_MS, context.signal);
+  return await listTimeline(context, before, limit);
 }
 
 /** Returns the snapshots from this time on, latest first. */
 export async function readTimelineSince(
-  recovery: Recovery,
+  context: SelectionContext,
   time: Date,
 ): Promise<Pick<Timeline, 'entries' | 'listed'>> {
-  const recent = await readTimeline(recovery, {});
+  const recent = await readTimeline(context, {});
   const isTruncated = recent.truncatedBefore !== undefined && recent.truncatedBefore > time;
-  const { entries, listed } = isTruncated ? await readTimeline(recovery, {}, 'all') : recent;
+  const { entries, listed } = isTruncated ? await readTimeline(context, {}, 'all') : recent;
   return {
     entries: entries.filter((entry) => entry.takenAt >= time),
     listed: listed.filter(({ taken_at }) => new Date(taken_at) >= time),
   };
 }
 
-async function readNamed(recovery: Recovery, name: string): Promise<Timeline> {
-  const { destinations, deleted, signal } = recovery;
+async function readNamed(context: SelectionContext, name: string): Promise<Timeline> {
+  const { destinations, deleted, signal } = context;
   const toTimeline = (candidates: TimelineEntry['candidates'], blindSpots: readonly TimelineGap[]) => {
     const entries = candidates[0]
       ? [{ takenAt: candidates[0].takenAt ?? UNKNOWN_TIME, candidates, gaps: [] }]
@@ -81,7 +81,7 @@ async function readNamed(recovery: Recovery, name: string): Promise<Timeline> {
   // An attacker might have deleted or replaced the named snapshot. A versioned bucket keeps the original, so
   // search the old versions in such buckets, too.
   const [{ results, errors, blindSpots }, originals] = await Promise.all([
-    askDestinations(recovery, (destination) => findNamed(destination, name, signal)),
+    askDestinations(context, (destination) => findNamed(destination, name, signal)),
     Promise.all(deleted.map((destination) => ignoreFailure(findNamed(destination, name, signal), signal))),
   ]);
   const candidates = [...results, ...originals].filter((candidate) => candidate !== undefined);
@@ -93,18 +93,22 @@ async function readNamed(recovery: Recovery, name: string): Promise<Timeline> {
   );
 }
 
-async function listTimeline(recovery: Recovery, before: Date | undefined, limit: number): Promise<Timeline> {
-  const { loaded, host, signal } = recovery;
+async function listTimeline(
+  context: SelectionContext,
+  before: Date | undefined,
+  limit: number,
+): Promise<Timeline> {
+  const { loaded, host, signal } = context;
   // Read the destinations last. Otherwise, a snapshot that is stored in between would seem to be missing there.
-  const { memories, memoryGaps } = await recallDestinations(recovery);
-  const announced = await readAnnouncedSnapshot(recovery);
+  const { memories, memoryGaps } = await recallDestinations(context);
+  const announced = await readAnnouncedSnapshot(context);
   const now = host.clock.now();
   const clusterId = loaded.values.cluster.id;
   const {
     results: histories,
     errors,
     blindSpots,
-  } = await askDestinations(recovery, (destination) =>
+  } = await askDestinations(context, (destination) =>
     listDestination(destination, memories, { clusterId, before, limit }, now, signal),
   );
   if (errors[0] && histories.every(({ snapshots }) => snapshots.length === 0)) throw errors[0];
@@ -144,7 +148,7 @@ async function listTimeline(recovery: Recovery, before: Date | undefined, limit:
 
 /** Asks all destinations at once. One that fails is a blind spot, unless it is declared to deny reading. */
 async function askDestinations<Result>(
-  { destinations, print, signal }: Recovery,
+  { destinations, print, signal }: SelectionContext,
   ask: (destination: Destination) => Promise<Result>,
 ) {
   const results: Result[] = [];

@@ -2,8 +2,8 @@ import { formatCount, formatTime } from '../base/units.ts';
 import type { Manifest } from '../core/snapshot/manifest.ts';
 import { isDamage } from '../core/storage/snapshots/markers.ts';
 import { hasCode, SnapshotError, toExpectedError } from '../errors.ts';
-import type { Recovery } from '../recovery/recovery.ts';
 import { type Candidate, isUnsigned, type SnapshotSelector } from './candidates.ts';
+import type { SelectionContext } from './context.ts';
 import { decide, mightHideData, type Purpose, type TimelineGap } from './decide.ts';
 import { findOverdue, OtherNodes } from './other-nodes.ts';
 import { explainFault, type Snapshot } from './read-snapshot.ts';
@@ -55,10 +55,14 @@ export class TimelineWalk {
     this.#timeline = timeline;
   }
 
-  static async start(recovery: Recovery, request: WalkRequest, scope: WalkScope): Promise<TimelineWalk> {
-    const timeline = await readTimeline(recovery, request);
-    refuseOtherCluster(recovery, timeline);
-    for (const { error } of timeline.blindSpots) recovery.print(error.message);
+  static async start(
+    context: SelectionContext,
+    request: WalkRequest,
+    scope: WalkScope,
+  ): Promise<TimelineWalk> {
+    const timeline = await readTimeline(context, request);
+    refuseOtherCluster(context, timeline);
+    for (const { error } of timeline.blindSpots) context.print(error.message);
     return new TimelineWalk(request, scope, timeline);
   }
 
@@ -67,10 +71,10 @@ export class TimelineWalk {
   }
 
   /** Adds the rest of the history to the timeline, which at first only has the recent snapshots. */
-  async extend(recovery: Recovery): Promise<void> {
+  async extend(context: SelectionContext): Promise<void> {
     const { entries, blindSpots, listed, truncatedBefore: before } = this.#timeline;
     if (before === undefined) return;
-    const older = await readTimeline(recovery, { before }, 'all');
+    const older = await readTimeline(context, { before }, 'all');
     this.#timeline = {
       ...this.#timeline,
       truncatedBefore: undefined,
@@ -85,13 +89,13 @@ export class TimelineWalk {
    * fails, it gets the next copy. If it fails for all copies, the snapshot is skipped.
    */
   async *readEach<Result>(
-    recovery: Recovery,
+    context: SelectionContext,
     read: (candidate: Candidate) => Promise<Result>,
     before?: Date,
   ): AsyncGenerator<Result, void> {
     let consecutiveFailures = 0;
-    for await (const entry of this.#usableEntries(recovery, before)) {
-      const outcome = await this.#readAnyCopy(recovery, entry, read);
+    for await (const entry of this.#usableEntries(context, before)) {
+      const outcome = await this.#readAnyCopy(context, entry, read);
       if ('result' in outcome) {
         consecutiveFailures = 0;
         this.#skipped.delete(entry);
@@ -109,16 +113,16 @@ export class TimelineWalk {
 
   /** Returns the result of `read` for the first readable snapshot from this time on. The others become gaps. */
   async readNext<Result>(
-    recovery: Recovery,
+    context: SelectionContext,
     time: Date,
     read: (candidate: Candidate) => Promise<Result>,
   ): Promise<Result | undefined> {
-    const { entries, listed } = await readTimelineSince(recovery, time);
+    const { entries, listed } = await readTimelineSince(context, time);
     const earlier = this.#timeline.listed.filter(({ taken_at }) => new Date(taken_at) < time);
     this.#timeline = { ...this.#timeline, listed: [...listed, ...earlier] };
     let consecutiveFailures = 0;
     for (const entry of entries.toReversed()) {
-      const outcome = await this.#readAnyCopy(recovery, entry, read);
+      const outcome = await this.#readAnyCopy(context, entry, read);
       if ('result' in outcome) return outcome.result;
       this.#skipped.set(entry, [...outcome.faults.map(toGap), ...entry.gaps]);
       if (outcome.faults.length > 0 && ++consecutiveFailures === MAX_CONSECUTIVE_FAILURES) break;
@@ -127,17 +131,20 @@ export class TimelineWalk {
   }
 
   /** Yields the entries that are worth reading, and records and prints the others. */
-  async *#usableEntries(recovery: Recovery, before: Date | undefined): AsyncGenerator<TimelineEntry, void> {
+  async *#usableEntries(
+    context: SelectionContext,
+    before: Date | undefined,
+  ): AsyncGenerator<TimelineEntry, void> {
     const unprinted: TimelineGap[] = [];
     for (let index = 0; ; index++) {
-      if (index === this.#timeline.entries.length) await this.extend(recovery);
+      if (index === this.#timeline.entries.length) await this.extend(context);
       const entry = this.#timeline.entries[index];
       if (entry === undefined) break;
       if (before && entry.takenAt >= before) continue;
 
       const isDiscarded = entry.safetySnapshot !== undefined && this.#scope === 'whole snapshot';
       if (this.#listCandidates(entry).length > 0 && !isDiscarded) {
-        printSkipped(recovery, unprinted.splice(0));
+        printSkipped(context, unprinted.splice(0));
         yield entry;
       } else if (!this.#skipped.has(entry)) {
         const gaps = [...this.#listCandidates(entry).map(describeSafetySnapshot), ...entry.gaps];
@@ -145,7 +152,7 @@ export class TimelineWalk {
         unprinted.push(...gaps);
       }
     }
-    printSkipped(recovery, unprinted);
+    printSkipped(context, unprinted);
   }
 
   #listCandidates({ candidates }: TimelineEntry): readonly Candidate[] {
@@ -154,7 +161,7 @@ export class TimelineWalk {
   }
 
   async #readAnyCopy<Result>(
-    { print, signal }: Recovery,
+    { print, signal }: SelectionContext,
     entry: TimelineEntry,
     read: (candidate: Candidate) => Promise<Result>,
   ): Promise<{ readonly result: Result } | { readonly faults: readonly SnapshotError[] }> {
@@ -190,13 +197,13 @@ export class TimelineWalk {
   }
 
   /** Returns where there might be data that is newer than this snapshot, or without one, any data not seen yet. */
-  async findGaps(recovery: Recovery, snapshot?: Snapshot): Promise<readonly TimelineGap[]> {
+  async findGaps(context: SelectionContext, snapshot?: Snapshot): Promise<readonly TimelineGap[]> {
     const { snapshot: name, purpose, before } = this.request;
     if (name) return [];
     const elsewhere =
       purpose === 'pod bootstrap'
-        ? findOverdue(recovery, this.#timeline, before)
-        : await this.#otherNodes.findGap(recovery, this.#timeline, snapshot);
+        ? findOverdue(context, this.#timeline, before)
+        : await this.#otherNodes.findGap(context, this.#timeline, snapshot);
     const gaps = [...this.listSkipped(snapshot), ...this.#timeline.blindSpots, elsewhere];
     if (snapshot)
       gaps.push(findSignOfFastClock(snapshot, this.#timeline.listed), this.#findUnsigned(snapshot));
@@ -217,14 +224,14 @@ export class TimelineWalk {
    * refusal if it cannot. A search passes the path that it wants to recover, and the gaps that it has found itself.
    */
   async findRefusal(
-    recovery: Recovery,
+    context: SelectionContext,
     snapshot: Snapshot,
     item?: { readonly path: string; readonly gaps: readonly TimelineGap[] },
   ): Promise<SnapshotError | undefined> {
-    const { confirm, print } = recovery;
+    const { confirm, print } = context;
     const { purpose } = this.request;
     const { name, takenAt } = snapshot;
-    const gaps = [...new Set([...(await this.findGaps(recovery, snapshot)), ...(item?.gaps ?? [])])];
+    const gaps = [...new Set([...(await this.findGaps(context, snapshot)), ...(item?.gaps ?? [])])];
     const isNamed = Boolean(this.request.snapshot);
     const decision = decide(gaps, { purpose, isNamed, canAsk: confirm !== undefined });
     const describe = (gap: TimelineGap) => `${name}: might be outdated: ${describeTimelineGap(gap)}`;
@@ -245,7 +252,7 @@ export class TimelineWalk {
         this.#answers.set(error.message, this.#answers.get(error.message) ?? isAccepted);
     }
     if (answers().every(Boolean)) return undefined;
-    const command = recovery.formatCommand(name, item?.path);
+    const command = context.formatCommand(name, item?.path);
     const advice = `${adviseOnGap(decision.gap)}. To use the snapshot from ${formatTime(takenAt)} anyway, run: ${command}`;
     return new SnapshotError('refused', describe(decision.gap), { advice });
   }
@@ -256,7 +263,7 @@ export class TimelineWalk {
  * they must all be from the same cluster. An unsigned manifest only counts once its copy is chosen, and is then
  * passed as `claim`. Otherwise, a forged copy could block a signed one.
  */
-export function refuseOtherCluster({ loaded }: Recovery, timeline: Timeline, claim?: Manifest): void {
+export function refuseOtherCluster({ loaded }: SelectionContext, timeline: Timeline, claim?: Manifest): void {
   const clusterIds = [...listClusterIds(timeline), ...(claim ? [claim.cluster_id] : [])];
   const expectedId = loaded.values.cluster.id ?? clusterIds[0];
   const otherId = clusterIds.find((id) => id !== expectedId);
@@ -283,7 +290,7 @@ function describeSafetySnapshot({ name, destination }: Candidate): TimelineGap {
   return { kind: 'newer state', error };
 }
 
-function printSkipped({ print }: Recovery, gaps: readonly TimelineGap[]): void {
+function printSkipped({ print }: SelectionContext, gaps: readonly TimelineGap[]): void {
   for (const { error } of limitGaps(gaps)) print(`skipped ${error.message}`);
   if (gaps.length > MAX_SKIPPED) print(`skipped ${formatCount(gaps.length - MAX_SKIPPED, 'more snapshot')}`);
 }

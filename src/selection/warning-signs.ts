@@ -2,21 +2,14 @@
 // destination could store an old snapshot under a new name (a *replay*), so that a restore brings back
 // revoked tokens. Each check returns an error that describes the sign, or undefined. This file does no I/O.
 
-import type { Secret } from '../base/secret.ts';
 import { formatTime, HOUR_MS, WEEK_MS } from '../base/units.ts';
 import { precedes } from '../core/catalog/breaks.ts';
 import type { ArchiveSummary } from '../core/snapshot/archive/archive.ts';
 import { isVerifiedRegularSnapshot, type StoredSnapshot } from '../core/snapshot/stored-snapshot.ts';
-import { hasCode, SnapshotError } from '../errors.ts';
-import { openBarrier } from '../recovery/barrier/barrier.ts';
+import { SnapshotError } from '../errors.ts';
 import type { TimelineGap } from './decide.ts';
 import type { Snapshot } from './read-snapshot.ts';
 import type { ListedSnapshot } from './timeline.ts';
-
-interface VerifiedSnapshot {
-  readonly name: string;
-  readonly summary: ArchiveSummary;
-}
 
 interface DatedSnapshot extends Pick<Snapshot, 'name' | 'takenAt'> {
   readonly summary: { readonly meta: Pick<ArchiveSummary['meta'], 'index' | 'writtenAt'> };
@@ -52,7 +45,7 @@ export function isVerifiedBefore(snapshot: StoredSnapshot, time: Date): boolean 
  * has a higher raft index, or the time inside the archive differs from the snapshot's time.
  *
  * Without signatures, anyone with write access to the destination can forge the name, the manifest and the
- * time in the archive. They can also forge the raft index, but `findForgedSums` detects that.
+ * time in the archive. They can also forge the raft index, but `recovery/forged-sums.ts` detects that.
  */
 export function findSignOfReplay(
   { name, takenAt, summary }: DatedSnapshot,
@@ -122,30 +115,4 @@ function findPredecessors(listed: readonly ListedSnapshot[], takenAt: Date): rea
   );
   const firstTooOld = earlier.findIndex((snapshot) => isTooOldToCompare(snapshot, takenAt));
   return firstTooOld < 0 ? earlier : earlier.slice(0, firstTooOld + 1);
-}
-
-/**
- * Detects an archive that was changed after Vault wrote it. Vault puts an encrypted copy of the archive's
- * checksums into the archive. This compares that copy with the actual checksums, which needs the unseal keys.
- */
-export function findForgedSums(
-  { name, summary }: VerifiedSnapshot,
-  keys: readonly Secret[],
-): SnapshotError | undefined {
-  try {
-    if (openBarrier(summary, keys).hasSealed(summary)) return undefined;
-  } catch (error) {
-    // `archive_corrupt` means that the unseal keys are right, but the rest of the archive does not match
-    // them.
-    if (hasCode(error, 'archive_corrupt')) throw error;
-    // The keys do not open this snapshot, so its checksums cannot be checked. Report no forgery.
-    return undefined;
-  }
-  const fact = 'might be an old snapshot that was changed: its checksums are not from Vault';
-  return new SnapshotError('refused', fact, {
-    subject: name,
-    advice:
-      'use an earlier snapshot with --before TIME, and find out who can write to the destination. ' +
-      `To use this one anyway, add --snapshot ${name}`,
-  });
 }

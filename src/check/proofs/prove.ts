@@ -5,6 +5,9 @@
 // lock, and read it without the key. It also uploads a probe with a key that does not exist, which exposes a
 // service that reports any key name without using the key. If a setting cannot be tested like that, the proof
 // is what the service reports about the probe.
+//
+// The steps are in `prove-locks.ts`, `prove-keys.ts` and `default-retention.ts`. They share the types in
+// `protected-probe.ts` and `proof-line.ts`.
 
 import { createHash, randomBytes } from 'node:crypto';
 import { ONE_ATTEMPT } from '../../base/async/retry.ts';

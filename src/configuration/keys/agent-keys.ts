@@ -1,7 +1,7 @@
 // This program replaces the Lucretius snapshot agent and its forks, and reads their configuration
 // files. This file translates their keys that have another name or meaning here. "Agent" never means
 // Vault Agent here. The translation `null` skips a key, and `refused` makes the key an error. The
-// translations for each kind of destination are in `storage/drivers/`.
+// translations for each kind of destination are in `drivers/`.
 
 import type { Fields } from '../../base/fields.ts';
 import type { AgentKeys } from './key-definition.ts';

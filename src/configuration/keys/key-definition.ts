@@ -115,7 +115,7 @@ type AgentKey = string | ((value: unknown, block: Fields) => Fields) | { readonl
 export type AgentKeys = Readonly<Record<string, AgentKey>>;
 
 /**
- * What the configuration needs to know about a kind of destination. Each driver in `storage/drivers/`
+ * What the configuration needs to know about a kind of destination. Each driver in `drivers/`
  * provides it.
  */
 export interface DestinationKind<Keys extends KeyDefinitions = KeyDefinitions> {

@@ -1,6 +1,6 @@
 // `keys/` defines which configuration keys exist, and which values they accept. This file has the definitions
 // of the general keys, and of those that all destinations share. The keys of each kind of destination are in
-// `storage/drivers/`.
+// `drivers/`.
 //
 // `key-definition.ts` explains what a definition is. Each definition names a *format* from `formats.ts`,
 // which validates and converts the value, with help from `duration.ts`, `objects.ts`, `recipients.ts` and

@@ -3,8 +3,8 @@
 // recurring work, such as taking a snapshot or applying retention, and a run is one execution of it. Runs
 // continue in the background, so a slow upload never blocks the loop.
 //
-// - `cluster.ts` defines the clients and settings of a cluster, and `open.ts` creates them from the
-//   configuration.
+// - `cluster.ts` defines the clients and settings of a cluster, and `src/open-cluster.ts` creates them from
+//   the configuration.
 // - `state/` has the facts about a cluster that change over time, and `jobs/` has the jobs.
 // - `space/` measures the free disk space, and predicts when it runs out.
 // - `due.ts` decides when a snapshot is due and overdue, and `schedule-start.ts` from which snapshot it

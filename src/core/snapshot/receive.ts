@@ -7,7 +7,7 @@
 //
 // - `receive.ts` connects the download, the verifier, the encryption and the uploads.
 // - `spool.ts` is the growing file, and `leftover.ts` cleans up after killed processes.
-// - `archive/` verifies Vault's file format, and `barrier/` decrypts its records with unseal keys.
+// - `archive/` verifies Vault's file format. It decrypts none of Vault's records.
 // - `encryption.ts` encrypts and decrypts the whole file with age.
 // - `manifest.ts` has the fields of a manifest. `signature.ts` signs such JSON files, and `record-fields.ts`
 //   validates their fields.

@@ -1,11 +1,6 @@
-// This folder tests a destination for the `check` command. It uses *probes*, which are small test objects.
-//
-// - This file tests what every destination has to do: write, list, read, refuse to overwrite, and delete. Its
-//   probe is *plain*: it asks for no lock and no storage class.
-// - `prove.ts` tests whether a bucket really applies the configured locks, keys and storage class. Its probe
-//   is *protected* like a snapshot. The steps are in `prove-locks.ts`, `prove-keys.ts` and
-//   `default-retention.ts`, and they share the types in `protected-probe.ts` and `proof-line.ts`.
-// - `probe-files.ts` names, uploads and removes probes.
+// Tests what every destination has to do: write, list, read, refuse to overwrite, and delete. It uses a *probe*,
+// which is a small test object. This one is *plain*: it asks for no lock and no storage class. `probe-files.ts`
+// names, uploads and removes probes.
 //
 // Some buckets lock every object, and some credentials cannot delete. There, each test would leave another
 // probe behind. So in a bucket, the test begins with the *kept* probe, which has a fixed name. If the kept

@@ -2,15 +2,15 @@
 // or a restic repository. A *driver* speaks the protocol of one kind of destination. `Storage` wraps a
 // driver, and adds what all drivers need: timeouts, retries, uniform errors and checks of the responses.
 //
-// - `contract.ts` is the interface that the drivers in `drivers/` implement.
+// - `contract.ts` is the interface that the drivers in `src/drivers/` implement.
 // - `store.ts` uploads an object, compares it with the sent data, and retries.
 // - `retrier.ts` retries downloads, listings and deletions after a transient failure.
 // - `errors.ts` translates errors, with the rules of the driver.
-// - `parts.ts` splits an upload into parts for the drivers of buckets.
 // - `protection.ts` describes the locks, encryption keys and storage classes of a bucket.
 // - `snapshots/` knows the files of a cluster: snapshots, manifests, damage markers and drill records.
-// - `probe/` tests a destination for the `check` command.
+// - `probe.ts` tests a destination with a small object, and `disk-space.ts` decides who gets the free space.
 
+import { batchesOf } from '../../base/async/batches.ts';
 import {
   IdleTimeout,
   iterateInSteps,
@@ -20,7 +20,6 @@ import {
 } from '../../base/async/timeout.ts';
 import type { Disk } from '../../base/file-system.ts';
 import { type KeyPrefix, listedKey, type ObjectKey } from '../../base/object-key.ts';
-import { batchesOf } from '../../drivers/directory-driver.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toExpectedError } from '../../errors.ts';
 import type { GrowingFile } from '../snapshot/receive.ts';
 import type {

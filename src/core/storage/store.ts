@@ -9,8 +9,8 @@
 import { readUpTo } from '../../base/async/chunks.ts';
 import { type RetryOptions, retry } from '../../base/async/retry.ts';
 import { NEVER_ABORTED, withTimeout } from '../../base/async/timeout.ts';
+import { createCrc32 } from '../../base/digest.ts';
 import type { ObjectKey } from '../../base/object-key.ts';
-import { createCrc32 } from '../../drivers/parts.ts';
 import { type ErrorCode, hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { Checksum, PutOptions, StoredObject } from './contract.ts';
 import { existsError, isFirstResponse } from './errors.ts';

@@ -9,12 +9,12 @@ import * as v from 'valibot';
 import type { Fields } from '../../base/fields.ts';
 import { Count, JsonObject, Timestamp, tryParse } from '../../base/schema.ts';
 import { hasCode } from '../../errors.ts';
-import { findEngine, get, getParsed } from '../../recovery/secrets/kv.ts';
 import type { Manifest } from '../snapshot/manifest.ts';
 import { HostName, Id } from '../snapshot/record-fields.ts';
 import { parseResponse, vaultError } from './errors.ts';
 import { requestPath } from './http/request-path.ts';
 import type { VaultRequest } from './http/server.ts';
+import { getData, getParsed, kvVersionOf, readMount } from './kv-access.ts';
 
 export interface CanaryPath {
   readonly mount: string;
@@ -31,22 +31,22 @@ export async function locateCanary(
   canary: CanaryPath,
 ): Promise<{ readonly version: 1 | 2; readonly path: string }> {
   const { mount, path, namespace } = canary;
-  const engine = await findEngine({ ask: request, namespace }, `${mount}/${path}`).catch((error: unknown) => {
+  const engine = await readMount({ ask: request, namespace }, `${mount}/${path}`).catch((error: unknown) => {
     const enable =
       `run "vault secrets enable -path=${mount} -version=2 kv" (for OpenBao, use "bao") ` +
       `if there is no ${mount}/`;
     const policy = formatCanaryPolicy(canary, `${mount}/data/${path}`);
     throw explainWriteDenial(error, canary, `${enable}, and add this to the token's policy: ${policy}`);
   });
+  const version = engine && kvVersionOf(engine);
   // Check that the engine is mounted exactly at `mount`. For the mount `team` and the path `kv/canary`, for
   // example, Vault could have found an engine at `team/kv/`.
-  if (engine?.mount !== `${mount}/`)
+  if (!version || engine.path !== `${mount}/`)
     throw vaultError('vault_error', 'is not a KV secrets engine', {
       path: mount,
       advice:
         'set "canary" to a path in a KV secrets engine: "vault secrets list" or "bao secrets list" shows them',
     });
-  const version = engine.kind === 'versioned' ? 2 : 1;
   return { version, path: apiPathOf(canary, version) };
 }
 
@@ -124,7 +124,7 @@ const VersionedSecretSchema = v.object({
 
 async function readFields(request: VaultRequest, canary: CanaryPath, version: 1 | 2): Promise<Fields> {
   const path = requestPathOf(canary, version);
-  const data = await get({ ask: request, namespace: canary.namespace }, path);
+  const data = await getData({ ask: request, namespace: canary.namespace }, path);
   if (data === undefined) return {};
   return version === 2
     ? parseResponse(VersionedSecretSchema, data, path).data
@@ -222,7 +222,7 @@ async function readCanaryVersion(
   // For Vault, version 0 means the current one.
   const query = isKvV2 ? `?version=${version === 'current' ? 0 : version}` : '';
   const path = `${requestPathOf(canary, canary.kv_version)}${query}`;
-  const data = await get({ ask: request, namespace: canary.namespace ?? undefined }, path);
+  const data = await getData({ ask: request, namespace: canary.namespace ?? undefined }, path);
   if (!data) return undefined;
 
   if (!isKvV2) {

@@ -8,23 +8,20 @@
 // - `leader.ts` finds the leader, and `cluster-facts.ts` reads the properties of the cluster.
 // - `snapshot.ts` downloads a snapshot. `mount-reader.ts` lists the secrets engines for its manifest.
 // - `canary.ts` writes and reads the *canary*, a KV secret that proves after a restore which snapshot is
-//   live.
-// - `kv.ts` reads and writes secrets during a recovery.
-// - `check.ts` is the Vault part of the command `check`.
+//   live. `kv-access.ts` finds its secrets engine.
 
 import type { Fields } from '../../base/fields.ts';
 import type { Log } from '../../base/log.ts';
 import { type Clock, poll, systemClock } from '../../base/time/clock.ts';
 import { MINUTE_MS } from '../../base/units.ts';
-import { type CheckResult, checkVault, toCheckResult } from '../../check/check-vault.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
-import { authMethodOf, type LoginSettings } from '../../configuration/login.ts';
-import { hasCode, ignoreCodes, type SnapshotError } from '../../errors.ts';
+import type { LoginSettings } from '../../configuration/login.ts';
+import { ignoreCodes, type SnapshotError } from '../../errors.ts';
 import type { ClusterFacts, MountedEngine } from '../snapshot/manifest.ts';
 import * as api from './api.ts';
 import { CredentialMonitor } from './auth/credential-monitor.ts';
 import type { CredentialState } from './auth/expiry.ts';
-import { type LoginDeps, readCredentials } from './auth/login.ts';
+import type { LoginDeps } from './auth/login.ts';
 import type { RejectionFile } from './auth/login-backoff.ts';
 import { Session, type VaultAccess } from './auth/session.ts';
 import { type CanaryPath, readCanaries, readCanary, writeCanary } from './canary.ts';
@@ -58,18 +55,13 @@ export interface NodeStatus {
   readonly facts: ClusterFacts;
 }
 
-export interface CheckOptions {
-  readonly canary?: CanaryPath | undefined;
-  /**
-   * Whether the configuration key `mass_deletion.ignore` is set, for which the token must be able to read
-   * `sys/mounts`.
-   */
-  readonly needsMounts?: boolean;
-  /**
-   * Asks the running daemon whether it is logged in. If so, it is no error that the wrapped secret ID is used
-   * up, because the daemon has used it.
-   */
-  readonly isDaemonLoggedIn?: () => Promise<boolean>;
+/** What a client is made of. The command `check` tests these one by one. */
+export interface VaultInternals {
+  readonly settings: VaultSettings;
+  readonly deps: Required<VaultDeps>;
+  readonly session: Session;
+  /** Returns the node that gets all requests. If `addr` is a list, that is the leader. */
+  findServer(signal: AbortSignal): Promise<Server>;
 }
 
 /**
@@ -247,51 +239,15 @@ export class VaultClient {
     return await this.#session.withToken(open, signal);
   }
 
-  async check(
-    { canary, needsMounts = false, isDaemonLoggedIn }: CheckOptions,
-    signal: AbortSignal,
-  ): Promise<readonly CheckResult[]> {
-    const authMethod = authMethodOf(this.#settings);
-    const isWrapped = authMethod === 'approle' && this.#settings.vault_auth_options?.wrapped;
-    const options = {
-      findServer: () => this.#findServer(signal),
-      findRole: () => this.leadership(signal),
-      authMethod,
-      checkCredentials: isWrapped ? () => this.#checkWrappedSecretId(isDaemonLoggedIn, signal) : undefined,
-      session: this.#session,
-      canary,
-      needsMounts,
-    };
-    const results = await checkVault(options, signal);
-    const credentials = await this.checkCredentials([], signal);
-    return [
-      ...results,
-      ...credentials.map((credential) => toCheckResult(credential, this.#deps.clock.now())),
-    ];
+  internals(): VaultInternals {
+    const findServer = (signal: AbortSignal) => this.#findServer(signal);
+    return { settings: this.#settings, deps: this.#deps, session: this.#session, findServer };
   }
 
   /** Revokes the token if we logged in for it. Never rejects and takes a few seconds at most. */
   async close(): Promise<void> {
     await this.#session.close();
     this.#server?.close();
-  }
-
-  /**
-   * Checks the wrapping token without unwrapping it, because a token can only be unwrapped once, and the
-   * daemon still needs it.
-   */
-  async #checkWrappedSecretId(
-    isDaemonLoggedIn: CheckOptions['isDaemonLoggedIn'],
-    signal: AbortSignal,
-  ): Promise<string> {
-    const withoutUnwrapping = { ...this.#deps, unwrapped: undefined };
-    try {
-      await readCredentials(await this.#findServer(signal), this.#settings, withoutUnwrapping, signal);
-      return 'approle: the wrapped secret_id is valid and still unused';
-    } catch (error) {
-      if (!hasCode(error, 'vault_login_failed') || !(await isDaemonLoggedIn?.())) throw error;
-      return 'approle: the daemon has used the wrapped secret_id and is logged in';
-    }
   }
 
   async #checkRole(signal: AbortSignal): Promise<RoleCheck> {

@@ -11,13 +11,13 @@ import { createHash, randomBytes } from 'node:crypto';
 import type { Readable } from 'node:stream';
 import type { BlockBlobClient, ContainerClient, RequestPolicyFactory } from '@azure/storage-blob';
 import { readBody } from '../../base/async/double-buffer.ts';
+import { createMd5 } from '../../base/digest.ts';
 import { fieldOf } from '../../base/fields.ts';
 import type { Driver, DriverDefinition, DriverDeps } from '../../core/storage/contract.ts';
 import { hasLockEnded } from '../../core/storage/protection.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import {
   combinePartChecksums,
-  createMd5,
   growingSize,
   type Part,
   PartBody,

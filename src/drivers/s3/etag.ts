@@ -3,7 +3,8 @@
 // stored.
 
 import type { CompletedPart } from '@aws-sdk/client-s3';
-import { combinePartChecksums, createMd5 } from '../parts.ts';
+import { createMd5 } from '../../base/digest.ts';
+import { combinePartChecksums } from '../parts.ts';
 
 /**
  * Returns the ETag of a completed upload, without quotes. If the response has no ETag, as with Ceph 16, this

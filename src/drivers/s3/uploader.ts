@@ -21,15 +21,13 @@ import type {
 } from '@aws-sdk/client-s3';
 import { inParallel } from '../../base/async/parallel.ts';
 import { NEVER_ABORTED, timedOut, withTimeout } from '../../base/async/timeout.ts';
+import { createCrc32, createMd5, createSha256 } from '../../base/digest.ts';
 import type { ObjectKey } from '../../base/object-key.ts';
 import type { DriverDeps, PutOptions } from '../../core/storage/contract.ts';
 import { existsError } from '../../core/storage/errors.ts';
 import { hasCode, SnapshotError } from '../../errors.ts';
 import {
   combinePartChecksums,
-  createCrc32,
-  createMd5,
-  createSha256,
   equalPartsFor,
   hashPart,
   measureParts,

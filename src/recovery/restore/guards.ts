@@ -5,8 +5,9 @@
 import { formatCount, formatDuration, HOUR_MS } from '../../base/units.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
 import { type ErrorCode, SnapshotError } from '../../errors.ts';
+import { confirmOrThrow } from '../../selection/context.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
-import { confirmOrThrow, type Recovery } from '../recovery.ts';
+import type { Recovery } from '../recovery.ts';
 import { findSourceVersions, isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
 import { readCapabilities } from '../secrets/read-capabilities.ts';
 import { describeOtherCluster, type RestoreTarget } from './target.ts';

@@ -14,8 +14,9 @@
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import { isIP, type Server } from 'node:net';
+import { RELAY_FLAG } from '../../base/host.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
-import { RELAY_FLAG, type RelayEndpoint, type RelayRoute, startRelay } from './relay.ts';
+import { type RelayEndpoint, type RelayRoute, startRelay } from './relay.ts';
 
 /**
  * The server's IP address in its own network. It is not 127.0.0.1, because the server's KMS could have that

@@ -7,14 +7,12 @@ import { once } from 'node:events';
 import { connect, createServer, type Server } from 'node:net';
 import { pipeline } from 'node:stream/promises';
 import * as v from 'valibot';
+import { RELAY_FLAG } from '../../base/host.ts';
 import { Count, type Parsed, parse, parseJson } from '../../base/schema.ts';
 import { SnapshotError } from '../../errors.ts';
 
 const EndpointSchema = v.union([v.object({ path: v.string() }), v.object({ host: v.string(), port: Count })]);
 export type RelayEndpoint = Parsed<typeof EndpointSchema>;
-
-/** With this first argument, the program only runs relays. The second argument has their routes, as JSON. */
-export const RELAY_FLAG = '--relay';
 
 /** A relay listens at `from` and connects to `to`. */
 export type RelayRoute = readonly [from: RelayEndpoint, to: RelayEndpoint];

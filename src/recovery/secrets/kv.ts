@@ -9,16 +9,18 @@ import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import type { Fields } from '../../base/fields.ts';
 import { Count, JsonObject } from '../../base/schema.ts';
-import { hasCondition, parseResponse } from '../../core/vault/errors.ts';
+import { hasCondition } from '../../core/vault/errors.ts';
 import { isSafeName, requestPath, unsafeNameError } from '../../core/vault/http/request-path.ts';
-import type { VaultRequest } from '../../core/vault/http/server.ts';
+import {
+  getData,
+  getParsed,
+  type KvAccess,
+  kvVersionOf,
+  type MountInfo,
+  readMount,
+} from '../../core/vault/kv-access.ts';
 import { hasCode, ignoreCodes, SnapshotError } from '../../errors.ts';
 import type { SecretVersion } from '../barrier/kv-records.ts';
-
-export interface KvAccess {
-  readonly ask: VaultRequest;
-  readonly namespace: string | undefined;
-}
 
 /**
  * A KV or transit secrets engine. Vault's ACL policies are treated as one more engine, because they are read
@@ -40,12 +42,6 @@ const POLICIES_MOUNT = 'sys/policies/acl/';
 
 export const SINGLE_ROLE_ADVICE =
   'to get back a role or another entry, copy it from a snapshot: see docs/recover.md#recover-a-single-role';
-
-const MountResponse = v.object({
-  type: v.string(),
-  path: v.string(),
-  options: v.nullish(v.object({ version: v.nullish(v.string()) })),
-});
 
 /** Only OpenBao has the version and the settings. */
 const PolicyResponse = v.object({
@@ -159,19 +155,11 @@ export async function findEngine(access: KvAccess, path: string): Promise<Secret
   return toEngine(access, await readMount(access, path));
 }
 
-async function readMount(access: KvAccess, path: string) {
-  const request = requestPath('sys/internal/ui/mounts/', path.replace(/\/$/, ''));
-  return await getParsed(access, path.endsWith('/') ? `${request}/` : request, MountResponse);
-}
-
-function toEngine(
-  access: KvAccess,
-  mount: v.InferOutput<typeof MountResponse> | undefined,
-): SecretsEngine | undefined {
+function toEngine(access: KvAccess, mount: MountInfo | undefined): SecretsEngine | undefined {
   if (mount?.type === 'transit') return { ...access, mount: `${mount.path}keys/`, kind: 'keys' };
-  // "generic" is the old name of KV.
-  if (mount?.type !== 'kv' && mount?.type !== 'generic') return undefined;
-  return { ...access, mount: mount.path, kind: mount.options?.version === '2' ? 'versioned' : 'plain' };
+  const version = mount && kvVersionOf(mount);
+  if (!mount || !version) return undefined;
+  return { ...access, mount: mount.path, kind: version === 2 ? 'versioned' : 'plain' };
 }
 
 /** Whether there is anything below this path, which ends with a slash. */
@@ -181,7 +169,7 @@ export async function isFolder(engine: SecretsEngine, path: string): Promise<boo
   const subfolder = engine.kind === 'policies' ? '' : nameIn(engine, path);
   const folder = `${apiFolder(engine, 'metadata')}${subfolder}`;
   try {
-    return (await get(engine, requestPath(folder, undefined, { list: 'true' }))) !== undefined;
+    return (await getData(engine, requestPath(folder, undefined, { list: 'true' }))) !== undefined;
   } catch (error) {
     // A list that is too long to read still proves that the folder exists. It must not be an error, because
     // anyone who can write to the folder could make its list that long.
@@ -233,7 +221,7 @@ export async function readWithVersion(
 }> {
   const request = apiPath(engine, path);
   if (engine.kind === 'policies') return { value: (await readPolicy(engine, path))?.value };
-  if (engine.kind !== 'versioned') return { value: await get(engine, request) };
+  if (engine.kind !== 'versioned') return { value: await getData(engine, request) };
   const query = versionNumber ? `?version=${versionNumber}` : '';
   const response = await getParsed(engine, `${request}${query}`, VersionResponse).catch((error: unknown) => {
     // Vault responds with this error if the value is lost, and only the secret's metadata is left.
@@ -484,27 +472,6 @@ function apiFolder({ mount, kind }: SecretsEngine, part: 'data' | 'metadata' | '
 function nameIn({ mount }: SecretsEngine, path: string): string {
   if (!path.startsWith(mount)) throw unsafeNameError(path);
   return path.slice(mount.length);
-}
-
-/**
- * Sends a GET request, and returns the `data` of the response. Returns undefined if nothing exists at the
- * path.
- */
-export async function get(access: KvAccess, path: string): Promise<Fields | undefined> {
-  return await getParsed(access, path, JsonObject);
-}
-
-export async function getParsed<Schema extends v.GenericSchema>(
-  { ask, namespace }: KvAccess,
-  path: string,
-  schema: Schema,
-): Promise<v.InferOutput<Schema> | undefined> {
-  try {
-    return parseResponse(schema, (await ask({ path, namespace })).data, path);
-  } catch (error) {
-    if (!hasCode(error, 'vault_error') || error.httpStatus !== 404) throw error;
-    return undefined;
-  }
 }
 
 async function post({ ask, namespace }: KvAccess, path: string, body: Fields): Promise<void> {

@@ -3,13 +3,14 @@
 
 import type { Secret } from '../../base/secret.ts';
 import { isSafeName } from '../../core/vault/http/request-path.ts';
+import type { KvAccess } from '../../core/vault/kv-access.ts';
 import { hasCode, type SnapshotError, toExpectedError } from '../../errors.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 import * as kv from './kv.ts';
 
 /** The running cluster, with the operator's own token. */
-export interface LiveCluster extends kv.KvAccess {
+export interface LiveCluster extends KvAccess {
   readonly server: RecoveryServer;
   readonly token: Secret;
   /** `vault` or `bao`, for the commands that we suggest to the operator. */

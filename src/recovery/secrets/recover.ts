@@ -8,6 +8,7 @@
 // `findScope`, the two steps in `search/plan.ts`, and then `writeAll` or `writeWithEngines`.
 //
 // - `leader-connection.ts` connects to the leader, and `live-cluster.ts` describes that connection.
+// - `kv.ts` reads and writes the secrets, transit keys and policies of the running cluster.
 // - `check-request.ts`, `preflight.ts` and `read-capabilities.ts` check paths and permissions before any key
 //   is typed.
 // - `read-secrets.ts` decrypts snapshots, and `threshold.ts` refuses a snapshot that a few key holders could

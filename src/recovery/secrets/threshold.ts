@@ -5,9 +5,10 @@
 import { formatCount } from '../../base/units.ts';
 import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
 import { SnapshotError } from '../../errors.ts';
+import { confirmOrThrow } from '../../selection/context.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { distinctShares } from '../barrier/barrier.ts';
-import { confirmOrThrow, type Recovery } from '../recovery.ts';
+import type { Recovery } from '../recovery.ts';
 
 export interface ThresholdRules {
   readonly allowLowerThreshold?: boolean;

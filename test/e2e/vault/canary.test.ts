@@ -3,6 +3,7 @@
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import { checkVault } from '../../../src/check/check-vault.ts';
 import type { CanaryPath } from '../../../src/core/vault/canary.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
 import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
@@ -54,7 +55,7 @@ describe('a canary', () => {
       token: testSecret(await createToken(vault, {}, `${SNAPSHOT_POLICY}${policy}`)),
     });
     const canary = { mount: 'secret', path: 'check_timestamp', ...location };
-    const checked = await client.check({ canary }, NEVER_ABORTED);
+    const checked = await checkVault(client, { canary }, NEVER_ABORTED);
     const version = await client.writeCanary(canary, { value: 'now' }, NEVER_ABORTED);
     expect(checked).toContainEqual(expect.objectContaining({ check: 'canary', result: 'ok' }));
     return version;

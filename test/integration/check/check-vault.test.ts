@@ -3,6 +3,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import { checkVault } from '../../../src/check/check-vault.ts';
 import type { VaultSettings } from '../../../src/core/vault/vault.ts';
 import {
   APPROLE,
@@ -36,7 +37,7 @@ describe('checkVault', () => {
     settings: Partial<VaultSettings> = APPROLE,
   ) {
     const { client } = await createVaultClientFixture(responses, settings);
-    return await client.check({ canary }, NEVER_ABORTED);
+    return await checkVault(client, { canary }, NEVER_ABORTED);
   }
 
   const ONLY_DENY = ok({ data: { [SNAPSHOT]: ['deny'] } });

@@ -41,7 +41,9 @@ export interface ArchiveFailure {
 
 /** A Vault whose responses a test sets through its fields. */
 export class FakeVault implements Vault {
-  readonly check = async () => [];
+  readonly internals = () => {
+    throw new Error('a fake Vault has no session');
+  };
   readonly checkCredentials = async () => [];
   readonly readNamespaceMounts = async () => [];
   /** Each call to `leadership` takes the next entry. The last entry is repeated. */

@@ -10,7 +10,13 @@ import {
   type SourceTree,
   withoutComments,
 } from '../../support/repository/source-tree.ts';
-import { FOLDERS, findFolderViolations, findInterfaceViolations, importCycles } from './folders.ts';
+import {
+  findFolderViolations,
+  findInterfaceViolations,
+  importCycles,
+  isRecoveryFile,
+  PARTS,
+} from './folders.ts';
 
 /** The project was founded on these packages, so the decisions need not justify them. */
 const GIVEN_DEPENDENCIES = [
@@ -43,6 +49,16 @@ function relativeImportsIn(tree: SourceTree): { importer: string; target: string
   return imports;
 }
 
+/** Returns these files, and all that they import, directly or not. */
+function followImports(paths: readonly string[], imports: ReturnType<typeof relativeImportsIn>): Set<string> {
+  // A loop over a set also visits the paths that it adds.
+  const used = new Set(paths);
+  for (const path of used) {
+    for (const { importer, target } of imports) if (importer === path) used.add(target);
+  }
+  return used;
+}
+
 function filesWith(pattern: RegExp, tree: SourceTree): string[] {
   return [...tree].filter(([, text]) => pattern.test(withoutComments(text))).map(([path]) => path);
 }
@@ -61,12 +77,26 @@ describe('the architecture', () => {
     expect(findFolderViolations(src)).toEqual([]);
   });
 
+  it('only reaches the recoveries through one file', () => {
+    const importers = relativeImportsIn(src)
+      .filter(({ importer, target }) => isRecoveryFile(target) && !isRecoveryFile(importer))
+      .map(({ importer }) => importer);
+    expect([...new Set(importers)]).toEqual(['src/cli/recovery-part.ts']);
+  });
+
+  it.each([
+    'src/cli/commands/daemon.ts',
+    'src/cli/selection.ts',
+  ])('never reaches the recoveries from %s', (path) => {
+    const used = [...followImports([path], relativeImportsIn(src))];
+    expect(used).toContain('src/open-cluster.ts');
+    expect(used.filter(isRecoveryFile)).toEqual([]);
+  });
+
   it('matches docs/contributing/architecture.md, which only names existing files', () => {
     const page = readFileSync(join(ROOT, 'docs/contributing/architecture.md'), 'utf8');
-    const listed = [...page.matchAll(/^\| `([a-z]+(?:\.ts|\/))` \|/gm)].map(([, name = '']) =>
-      name.replace('/', ''),
-    );
-    expect(listed).toEqual(FOLDERS);
+    const listed = [...page.matchAll(/^\| `([a-z-]+(?:\.ts|\/))` \|/gm)].map(([, name]) => name);
+    expect(listed).toEqual(PARTS);
     const named = [...page.matchAll(/`([a-z0-9-]+(?:\/[a-z0-9-]+)*\/[a-z0-9-]*(?:[a-z.]*\.ts)?)`/g)].map(
       ([, path = '']) => path,
     );
@@ -83,7 +113,9 @@ describe('the architecture', () => {
       shared.filter(
         (path) =>
           path.startsWith('src/') &&
-          !/^src\/(base\/|storage\/(errors|drivers\/restic\/(errors|program))\.ts|errors\.ts)/.test(path),
+          !/^src\/(base\/|core\/storage\/errors\.ts|drivers\/restic\/(errors|program)\.ts|errors\.ts)/.test(
+            path,
+          ),
       ),
     ).toEqual([]);
     expect(
@@ -107,7 +139,7 @@ describe('the architecture', () => {
 
   it('writes the commands in the advice of the daemon with `cli`, so that alerts can add --cluster', () => {
     const files = filesWith(/"vault-snapshotd /, src).filter((path) =>
-      /^src\/(catalog|cluster|daemon|monitoring|storage|vault)\//.test(path),
+      /^src\/(core\/(catalog|cluster|storage|vault)|daemon|drivers|monitoring)\//.test(path),
     );
     // These texts are no advice of an error or a problem.
     expect(files.sort()).toEqual([
@@ -153,11 +185,7 @@ describe('the architecture', () => {
     expect(RELEASE_SCRIPTS.filter((path) => !scripts.has(path))).toEqual([]);
 
     const imports = relativeImportsIn(new Map([...scripts, ...src, ...readSources('plugins')]));
-    // A loop over a set also visits the paths that it adds, so this follows indirect imports, too.
-    const used = new Set(RELEASE_SCRIPTS);
-    for (const path of used) {
-      for (const { importer, target } of imports) if (importer === path) used.add(target);
-    }
+    const used = followImports(RELEASE_SCRIPTS, imports);
     expect(
       imports.filter(({ importer, target }) => used.has(importer) && target.startsWith('test/')),
     ).toEqual([]);

@@ -4,24 +4,34 @@ import { ROOT } from '../../support/repository/root.ts';
 import { importsOf, resolveImport, type SourceTree } from '../../support/repository/source-tree.ts';
 
 /**
- * The layers of `src/`, from the lowest to the highest. Each one only imports from itself and from those before
- * it. See docs/contributing/architecture.md.
+ * The parts of `src/`, with the core's folders in place of the core. Each one only imports from itself and from those
+ * before it. See docs/contributing/architecture.md.
  */
-export const FOLDERS: readonly string[] = [
+const LAYERS: readonly string[] = [
   'errors.ts',
-  'base',
-  'configuration',
-  'snapshot',
-  'storage',
-  'vault',
-  'catalog',
-  'cluster',
-  'monitoring',
-  'recovery',
-  'daemon',
-  'cli',
+  'base/',
+  'configuration/',
+  'core/snapshot/',
+  'core/storage/',
+  'core/vault/',
+  'core/catalog/',
+  'core/cluster/',
+  'drivers/',
+  'open-cluster.ts',
+  'monitoring/',
+  'check/',
+  'daemon/',
+  'selection/',
+  'recovery/',
+  'cli/',
   'main.ts',
 ];
+
+export const PARTS = [...new Set(LAYERS.map((layer) => layer.replace(/\/.+/, '/')))];
+
+export function isRecoveryFile(path: string): boolean {
+  return /^src\/(cli\/)?recovery\//.test(path);
+}
 
 const DRIVER_LIST = 'src/drivers/drivers.ts';
 
@@ -36,13 +46,12 @@ const DRIVER_FILES = driverNames
 export function findFolderViolations(tree: SourceTree): string[] {
   const violations: string[] = [];
   for (const [path, text] of tree) {
-    const level = FOLDERS.indexOf(folderOf(path));
+    const level = levelOf(path);
     if (level < 0) violations.push(`${path}: unknown folder`);
     for (const { specifier } of importsOf(text)) {
       const target = resolveImport(path, specifier);
       if (target === undefined) continue;
-      if (FOLDERS.indexOf(folderOf(target)) > level)
-        violations.push(`${path} imports ${target} from a higher folder`);
+      if (levelOf(target) > level) violations.push(`${path} imports ${target} from a higher folder`);
       if (DRIVER_FILES.includes(target) && path !== DRIVER_LIST)
         violations.push(`${path} imports ${target}: only drivers.ts can import a driver`);
     }
@@ -57,37 +66,42 @@ const INTERFACES = [
   'monitoring/http/control-client',
   // The daemon, and the loop of a cluster with its jobs.
   'daemon/(daemon|cluster-runner)',
-  'cluster/(loop|state/refresh-state|jobs/[a-z-]+-job)',
+  'core/cluster/(loop|state/refresh-state|jobs/[a-z-]+-job)',
   // Destinations and Vault.
-  'storage/(snapshots/copy|drivers/drivers|storage|store)',
-  'vault/vault',
+  'open-cluster',
+  'core/storage/(errors|probe|snapshots/(alias|copy)|storage|store)',
+  'drivers/drivers',
+  'core/vault/vault',
+  'check/(check-vault|proofs/prove)',
   // Rules and plain data.
   'errors',
-  '(base|snapshot)/.+',
+  '(base|core/snapshot)/.+',
   'configuration/(load|local-secrets|keys/(formats|keys|retention|key-definition))',
-  'catalog/.+',
-  'cluster/due',
+  'core/catalog/.+',
+  'recovery/barrier/secret-reader',
+  'core/cluster/due',
   'monitoring/(problems/(notes|problems|reporter)|metrics|page/page|status)',
 ].map((path) => new RegExp(`^src/${path}\\.ts$`));
 
 /** Returns a line for each import of another module. A test can import anything from the folder that it tests. */
 export function findInterfaceViolations(tests: SourceTree): string[] {
   return [...tests].flatMap(([path, text]) => {
-    // The second folder of a test mirrors `src/`, as in `test/unit/core/catalog/`.
-    const testedFolder = path.split('/')[2];
+    // The folders of a test mirror `src/`, as in `test/unit/core/catalog/`.
+    const testedLevel = levelOf(path.replace(/^test\/[^/]+/, 'src'));
     const targets = importsOf(text).flatMap(({ specifier, isTypeOnly }) =>
       isTypeOnly ? [] : (resolveImport(path, specifier) ?? []),
     );
     const isAllowed = (target: string) =>
       !target.startsWith('src/') ||
-      folderOf(target) === testedFolder ||
+      levelOf(target) === testedLevel ||
       INTERFACES.some((pattern) => pattern.test(target));
     return targets.filter((target) => !isAllowed(target)).map((target) => `${path} imports ${target}`);
   });
 }
 
-function folderOf(path: string): string {
-  return path.split('/')[1] ?? '';
+/** Returns the index of a file's layer, or -1 if it is in none. */
+function levelOf(path: string): number {
+  return LAYERS.findIndex((layer) => path.startsWith(`src/${layer}`));
 }
 
 /** Finds import cycles, including type imports. */

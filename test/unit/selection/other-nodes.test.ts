@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
-import type { Recovery } from '../../../src/recovery/recovery.ts';
+import type { SelectionContext } from '../../../src/selection/context.ts';
 import { findOverdue } from '../../../src/selection/other-nodes.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
 import { destinationOf } from '../../support/fixtures/cluster-fixture.ts';
@@ -16,7 +16,7 @@ it.each([
 ])('lets a pod use an hourly snapshot only if no newer one can be elsewhere: %j', (testCase) => {
   const { hoursAgo, before, seesAllSnapshots = false, isRefused } = testCase;
   const destinations = [destinationOf(new MemoryStorage())];
-  const recovery = { destinations, host: { clock: { now: () => NOW } } } as unknown as Recovery;
+  const recovery = { destinations, host: { clock: { now: () => NOW } } } as unknown as SelectionContext;
   const entries = [{ takenAt: ago(hoursAgo), candidates: [], gaps: [] }];
 
   const gap = findOverdue(recovery, { entries, blindSpots: [], listed: [], seesAllSnapshots }, before);

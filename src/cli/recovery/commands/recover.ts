@@ -37,10 +37,11 @@ import { adviseOnGap, limitGaps, TimelineWalk } from '../../../selection/timelin
 import { loadSingleCluster } from '../../clusters/clusters.ts';
 import type { CommandContext, Flags } from '../../context.ts';
 import { requestSnapshot } from '../../daemon-client/ask-daemon.ts';
-import { confirm, confirmCluster, readOperatorToken } from '../../prompts.ts';
+import { confirm } from '../../prompts.ts';
 import { printNotice, printPlan } from '../../render/print.ts';
 import type { Result, Row } from '../../result.ts';
 import { createChangePrompt } from '../choose-change.ts';
+import { confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
 
 /** Recovers lost secrets and policies, or lists their versions. */

@@ -22,9 +22,9 @@ import { loadSingleCluster } from '../../clusters/clusters.ts';
 import { type CommandContext, type Flags, RECOVERY_CONFIG_PATH } from '../../context.ts';
 import { requestSnapshot } from '../../daemon-client/ask-daemon.ts';
 import { describeRun, takeSnapshot } from '../../once.ts';
-import { confirmCluster, readOperatorToken } from '../../prompts.ts';
 import { printPlan } from '../../render/print.ts';
 import type { Result } from '../../result.ts';
+import { confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
 
 /** Rolls a running cluster back to a snapshot. */

@@ -3,8 +3,8 @@
 
 import { poll } from '../../../base/time/clock.ts';
 import { SNAPSHOT_API_PATH } from '../../../core/vault/errors.ts';
+import { getData } from '../../../core/vault/kv-access.ts';
 import { SnapshotError } from '../../../errors.ts';
-import * as kv from '../kv.ts';
 import { hasSteppedDown } from '../leader-connection.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { readCapabilities } from '../read-capabilities.ts';
@@ -30,7 +30,7 @@ export async function requireRawAccess(live: LiveCluster, path: string): Promise
     [withNamespace(live, 'sys/remount')]: ['update', 'sudo'],
   });
   // Test whether sys/raw is enabled. If it is disabled, this request finds nothing.
-  if (await kv.get({ ...live, namespace: undefined }, 'sys/raw/core?list=true')) return;
+  if (await getData({ ...live, namespace: undefined }, 'sys/raw/core?list=true')) return;
 
   const { server } = live;
   // The operator might just have run "vault operator step-down" to make a node with sys/raw the leader. So

@@ -2,8 +2,8 @@ import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import type { Fields } from '../../../base/fields.ts';
 import { JsonObject } from '../../../base/schema.ts';
+import { getParsed } from '../../../core/vault/kv-access.ts';
 import type { Caveat } from '../difference.ts';
-import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { type Engine, parseEnginePath, toApiSettings } from './engine.ts';
 
@@ -18,7 +18,7 @@ export async function checkEngineSettings(
   { path, mount }: Engine,
 ): Promise<readonly Caveat[]> {
   const { name, table } = parseEnginePath(path);
-  const current = (await kv.getParsed(live, table, MountsResponse))?.[`${name}/`];
+  const current = (await getParsed(live, table, MountsResponse))?.[`${name}/`];
   const { config, ...settings } = toApiSettings(mount.entry);
   const lost = [...listDiffering(settings, current), ...listDiffering(config, current?.config)];
   return lost.map(([key, value]) => ({

@@ -11,12 +11,12 @@ import { formatCount } from '../../../base/units.ts';
 import * as api from '../../../core/vault/api.ts';
 import { hasCondition, parseResponse } from '../../../core/vault/errors.ts';
 import { isSafeName, requestPath, singleSegment } from '../../../core/vault/http/request-path.ts';
+import { getData } from '../../../core/vault/kv-access.ts';
 import { ignoreCodes, SnapshotError, toExpectedError } from '../../../errors.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import type { Recovery } from '../../recovery.ts';
 import { isOlderVersion, type RecoveryServer } from '../../recovery-server.ts';
 import { withEmptyServer } from '../../sandbox/sandbox.ts';
-import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { ENGINE_POST, ENGINE_TIMEOUT_MS, type Engine, enableEngine, parseEnginePath } from './engine.ts';
 import { writeRecords } from './write-records.ts';
@@ -121,7 +121,7 @@ async function copyPlugin(trial: LiveCluster, live: LiveCluster, { path, mount }
   const catalog = `sys/plugins/catalog/${parseEnginePath(path).isAuthMethod ? 'auth' : 'secret'}/`;
   const name = singleSegment(mount.type);
   const request = requestPath(catalog, name, { version: mount.entry.plugin_version ?? '' });
-  const find = ({ ask }: LiveCluster) => kv.get({ ask, namespace: undefined }, request);
+  const find = ({ ask }: LiveCluster) => getData({ ask, namespace: undefined }, request);
   const [liveEntry, trialEntry] = await Promise.all([ignoreCodes(find(live), 'vault_denied'), find(trial)]);
   if (liveEntry?.builtin === false && trialEntry?.builtin !== false)
     await trial.ask({ ...ENGINE_POST, path: requestPath(catalog, name), body: liveEntry });

@@ -3,10 +3,10 @@ import { toShellWord } from '../../../base/text/shell-word.ts';
 import { MountTableSchema } from '../../../core/vault/api.ts';
 import { requestPath } from '../../../core/vault/http/request-path.ts';
 import type { Call } from '../../../core/vault/http/server.ts';
+import { getParsed, type KvAccess } from '../../../core/vault/kv-access.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import type { Mount } from '../../barrier/mount-table.ts';
 import { isZeroValue } from '../../barrier/policy-record.ts';
-import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import type { SnapshotSecrets } from '../read-secrets.ts';
 
@@ -80,8 +80,8 @@ export function formatDisableCommand({ namespace, program }: LiveCluster, path: 
  * Returns the cluster's enabled auth methods if `path` begins with `auth/`, and otherwise its enabled secrets
  * engines.
  */
-export async function readEnabledMounts(access: kv.KvAccess, path: string) {
-  return (await kv.getParsed(access, parseEnginePath(path).table, MountTableSchema)) ?? {};
+export async function readEnabledMounts(access: KvAccess, path: string) {
+  return (await getParsed(access, parseEnginePath(path).table, MountTableSchema)) ?? {};
 }
 
 export async function enableEngine({ ask, namespace }: LiveCluster, path: string, { type, entry }: Mount) {

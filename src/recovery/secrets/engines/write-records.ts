@@ -11,10 +11,10 @@ import * as api from '../../../core/vault/api.ts';
 import { parseResponse } from '../../../core/vault/errors.ts';
 import { isSafeName, requestPath, singleSegment } from '../../../core/vault/http/request-path.ts';
 import type { VaultRequest } from '../../../core/vault/http/server.ts';
+import { getData, getParsed, type KvAccess } from '../../../core/vault/kv-access.ts';
 import { toSnapshotError } from '../../../errors.ts';
 import type { Mount } from '../../barrier/mount-table.ts';
 import type { Caveat } from '../difference.ts';
-import * as kv from '../kv.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import {
   ENGINE_POST,
@@ -115,7 +115,7 @@ async function findRawRoot(live: LiveCluster): Promise<string> {
  * Returns the UUID of the engine at this path, or undefined if the node that is asked has no engine at this
  * path.
  */
-async function readUuid(access: kv.KvAccess, path: string): Promise<string | undefined> {
+async function readUuid(access: KvAccess, path: string): Promise<string | undefined> {
   const mounts = await readEnabledMounts(access, path);
   return mounts[`${parseEnginePath(path).name}/`]?.uuid;
 }
@@ -139,7 +139,7 @@ async function renameEngine(live: LiveCluster, from: string, to: string): Promis
   const { migration_id: id } = parseResponse(RemountResponse, response, 'sys/remount').data;
   const readStatus = async () => {
     const path = requestPath('sys/remount/status/', singleSegment(id));
-    const status = (await kv.getParsed(live, path, RemountStatusResponse))?.migration_info?.status;
+    const status = (await getParsed(live, path, RemountStatusResponse))?.migration_info?.status;
     return status === 'in-progress' ? undefined : (status ?? 'unknown');
   };
   const failed = () => server.makeError('vault_error', `did not confirm that it renamed ${from}`);
@@ -223,7 +223,7 @@ async function makeStandbysForget(
   const absentEntry = requestPath(`${rawRoot}core/${tableWithoutEngine}/`, uuid);
 
   // If the key exists after all, deleting it would remove a real mount entry. So do nothing.
-  if (await kv.get({ ask, namespace: undefined }, absentEntry)) return false;
+  if (await getData({ ask, namespace: undefined }, absentEntry)) return false;
   await ask({ method: 'DELETE', path: absentEntry });
   return true;
 }

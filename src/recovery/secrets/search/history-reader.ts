@@ -1,6 +1,7 @@
 import * as v from 'valibot';
 import { writeAuditLog } from '../../../base/host-log.ts';
 import { formatCount } from '../../../base/units.ts';
+import { getParsed } from '../../../core/vault/kv-access.ts';
 import { ignoreCodes } from '../../../errors.ts';
 import type { Candidate } from '../../../selection/candidates.ts';
 import { fetchCandidate, type Snapshot } from '../../../selection/read-snapshot.ts';
@@ -8,7 +9,6 @@ import type { TimelineWalk } from '../../../selection/timeline-walk.ts';
 import type { MountHistory } from '../../barrier/mount-table.ts';
 import { SecretReader } from '../../barrier/secret-reader.ts';
 import type { Recovery } from '../../recovery.ts';
-import * as kv from '../kv.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { decryptSnapshot, type SnapshotSecrets } from '../read-secrets.ts';
 import type { SourceCheck } from './source-check.ts';
@@ -67,7 +67,7 @@ export class HistoryReader implements MountHistory {
   ): Promise<HistoryReader> {
     const history = new HistoryReader(recovery, walk, wanted);
     const mounts = await ignoreCodes(
-      kv.getParsed(live, 'sys/internal/ui/mounts', VisibleMountsResponse),
+      getParsed(live, 'sys/internal/ui/mounts', VisibleMountsResponse),
       'vault_denied',
     );
     const authMethods = Object.entries(mounts?.auth ?? {}).map(

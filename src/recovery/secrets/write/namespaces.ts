@@ -5,8 +5,8 @@
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { BINARY_NAMES } from '../../../core/vault/cluster-facts.ts';
 import { requestPath } from '../../../core/vault/http/request-path.ts';
+import { getData } from '../../../core/vault/kv-access.ts';
 import { ignoreCodes, SnapshotError } from '../../../errors.ts';
-import * as kv from '../kv.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 
 /** Returns a refusal if the snapshot has this path in another namespace than the one that is selected. */
@@ -42,7 +42,7 @@ export async function refuseNamespacePrefix(live: LiveCluster, path: string): Pr
   const selected = withNamespace(live, '');
   let namespace = selected;
   for (const name of path.slice(0, -1).split('/')) {
-    const lookup = kv.get({ ...live, namespace }, requestPath('sys/namespaces/', name));
+    const lookup = getData({ ...live, namespace }, requestPath('sys/namespaces/', name));
     if (!(await ignoreCodes(lookup, 'vault_denied', 'vault_error', 'vault_sealed'))) break;
     namespace += `${name}/`;
   }

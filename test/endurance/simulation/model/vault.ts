@@ -53,7 +53,9 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
       await respond(signal);
       return paths.map(({ path }) => contents.secrets.get(path) ?? {});
     },
-    check: async () => [],
+    internals: () => {
+      throw new Error('a simulated Vault has no session');
+    },
     async writeCanary({ path }, secret, signal) {
       await respond(signal);
       contents.write(path, secret);

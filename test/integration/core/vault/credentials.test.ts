@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import { checkVault } from '../../../../src/check/check-vault.ts';
 import { fileSecret } from '../../../../src/configuration/local-secrets.ts';
 import {
   type CredentialState,
@@ -236,7 +237,7 @@ describe('a secret ID that the token cannot look up', () => {
   it('is shown as not checked if Vault does not tell the permissions', async () => {
     const node = await openNode((await createRole({})).login);
     node.faults.shouldFail = (path) => path.endsWith('/capabilities-self');
-    expect((await node.client.check({}, NEVER_ABORTED)).at(-1)).toEqual({
+    expect((await checkVault(node.client, {}, NEVER_ABORTED)).at(-1)).toEqual({
       check: 'secret_id',
       result: 'note',
       detail: expect.stringMatching(/^not checked: .*502/),
@@ -246,7 +247,7 @@ describe('a secret ID that the token cannot look up', () => {
   it('gets a note from "check" with the missing permission', async () => {
     const role = await createRole({}, { canLookUp: false });
     const { client } = await openNode(role.login);
-    expect((await client.check({}, NEVER_ABORTED)).at(-1)).toEqual({
+    expect((await checkVault(client, {}, NEVER_ABORTED)).at(-1)).toEqual({
       check: 'secret_id',
       result: 'note',
       detail: `no warning before it expires. Add this to the policy: path "${role.path}/lookup" { capabilities = ["update"] }`,

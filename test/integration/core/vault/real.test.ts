@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { MINUTE_MS } from '../../../../src/base/units.ts';
+import { checkVault } from '../../../../src/check/check-vault.ts';
 import { fileSecret } from '../../../../src/configuration/local-secrets.ts';
 import type { VaultClient, VaultSettings } from '../../../../src/core/vault/vault.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
@@ -191,7 +192,7 @@ describe('a login to a real node with TLS', () => {
     const wrappingToken = await wrap('auth/approle/role/wrapped/secret-id');
     // The check must not unwrap the secret_id, because that only works once.
     expect(
-      (await openWrappedClient(wrappingToken).check({}, NEVER_ABORTED)).map(({ result }) => result),
+      (await checkVault(openWrappedClient(wrappingToken), {}, NEVER_ABORTED)).map(({ result }) => result),
     ).not.toContain('FAIL');
     await expectSnapshot(openWrappedClient(wrappingToken));
     expect(
@@ -214,13 +215,13 @@ describe('a login to a real node with TLS', () => {
     const token = await createToken(vault, {}, 'path "sys/mounts" { capabilities = ["read"] }', 'powerless');
     const unprivileged = openClient({ token: testSecret(token) });
     expect((await expectSnapshotError(downloadSnapshot(unprivileged), token)).code).toBe('vault_denied');
-    expect((await unprivileged.check({}, NEVER_ABORTED)).at(-1)).toMatchObject({
+    expect((await checkVault(unprivileged, {}, NEVER_ABORTED)).at(-1)).toMatchObject({
       check: 'snapshot policy',
       result: 'FAIL',
     });
 
     await vault.write('auth/token/revoke', { token });
-    expect((await unprivileged.check({}, NEVER_ABORTED)).at(-1)).toMatchObject({
+    expect((await checkVault(unprivileged, {}, NEVER_ABORTED)).at(-1)).toMatchObject({
       check: 'auth method',
       error: { advice: expect.stringContaining('revoked') },
     });

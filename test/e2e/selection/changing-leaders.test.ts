@@ -4,18 +4,18 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { FakeS3 } from '../../../support/fakes/s3/fake-s3.ts';
+import { FakeS3 } from '../../support/fakes/s3/fake-s3.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
   type RecoveryFixture,
   runRestore,
   runSuggested,
-} from '../../../support/fixtures/recovery-fixture.ts';
-import { onTestFinished } from '../../../support/helpers/test-end.ts';
-import { until } from '../../../support/helpers/wait.ts';
-import { startCluster, type VaultCluster } from '../../../support/servers/vault/cluster.ts';
-import { emptyVaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+} from '../../support/fixtures/recovery-fixture.ts';
+import { onTestFinished } from '../../support/helpers/test-end.ts';
+import { until } from '../../support/helpers/wait.ts';
+import { startCluster, type VaultCluster } from '../../support/servers/vault/cluster.ts';
+import { emptyVaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
 const OTHER_NODES = 'might be outdated: other nodes might have snapshots on their own disks';
 

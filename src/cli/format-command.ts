@@ -1,5 +1,5 @@
-import { toShellWord } from '../../base/text/shell-word.ts';
-import type { CommandContext } from '../context.ts';
+import { toShellWord } from '../base/text/shell-word.ts';
+import type { CommandContext } from './context.ts';
 
 interface Choice {
   /** The name of a snapshot, or a time for `--before`. */

@@ -4,25 +4,25 @@
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
-import { createSigningKey, ProgramHost } from '../../../support/catalog/program-host.ts';
-import { SnapshotDirectory } from '../../../support/catalog/snapshot-directory.ts';
-import type { Settings } from '../../../support/fixtures/program-fixture.ts';
+import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
+import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
+import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
+import type { Settings } from '../../support/fixtures/program-fixture.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
   mountSecret,
   runRestore,
   secretOf,
-} from '../../../support/fixtures/recovery-fixture.ts';
-import { passThrough } from '../../../support/proxies/proxy.ts';
-import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
-import { bucketSettings, makeBucket } from '../../../support/servers/storage/s3-server.ts';
-import { sharedSeaweedfs } from '../../../support/servers/storage/seaweedfs.ts';
-import { createToken } from '../../../support/servers/vault/vault-data.ts';
-import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
-import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
-import { newBucket } from '../../../support/storage/buckets.ts';
+} from '../../support/fixtures/recovery-fixture.ts';
+import { passThrough } from '../../support/proxies/proxy.ts';
+import { proxyForTest } from '../../support/proxies/proxy-for-test.ts';
+import { bucketSettings, makeBucket } from '../../support/servers/storage/s3-server.ts';
+import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
+import { createToken } from '../../support/servers/vault/vault-data.ts';
+import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
+import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
+import { newBucket } from '../../support/storage/buckets.ts';
 
 it('does not use an outdated snapshot without a confirmation if another node has a newer one', async () => {
   const node = await vaultForTest();

@@ -5,28 +5,28 @@ import { hash } from 'node:crypto';
 import { mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { NEVER_ABORTED } from '../../src/base/async/timeout.ts';
-import { MINUTE_MS } from '../../src/base/units.ts';
-import { load } from '../../src/configuration/load.ts';
-import { Loop } from '../../src/core/cluster/loop.ts';
-import { NEVER_RUN } from '../../src/core/cluster/state/cluster-state.ts';
-import { SavedFile } from '../../src/core/cluster/state/saved-file.ts';
-import { openStateFile } from '../../src/core/cluster/state/state-file.ts';
-import { DRIVERS } from '../../src/drivers/drivers.ts';
-import { buildStatus } from '../../src/monitoring/status.ts';
-import { openCluster } from '../../src/open-cluster.ts';
-import { FakeClock } from '../support/fakes/fake-clock.ts';
-import { FakeHost } from '../support/fakes/fake-host.ts';
-import { STANDBY } from '../support/fakes/fake-vault.ts';
-import { MemoryStorage } from '../support/fakes/memory-storage.ts';
-import { RecordingLog } from '../support/fakes/recording-log.ts';
+import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
+import { MINUTE_MS } from '../../../../src/base/units.ts';
+import { load } from '../../../../src/configuration/load.ts';
+import { Loop } from '../../../../src/core/cluster/loop.ts';
+import { NEVER_RUN } from '../../../../src/core/cluster/state/cluster-state.ts';
+import { SavedFile } from '../../../../src/core/cluster/state/saved-file.ts';
+import { openStateFile } from '../../../../src/core/cluster/state/state-file.ts';
+import { DRIVERS } from '../../../../src/drivers/drivers.ts';
+import { buildStatus } from '../../../../src/monitoring/status.ts';
+import { openCluster } from '../../../../src/open-cluster.ts';
+import { FakeClock } from '../../../support/fakes/fake-clock.ts';
+import { FakeHost } from '../../../support/fakes/fake-host.ts';
+import { STANDBY } from '../../../support/fakes/fake-vault.ts';
+import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
+import { RecordingLog } from '../../../support/fakes/recording-log.ts';
 import {
   addSnapshot,
   checkNow,
   createClusterFixture,
   destinationOf,
-} from '../support/fixtures/cluster-fixture.ts';
-import { scratchDirectory } from '../support/helpers/scratch.ts';
+} from '../../../support/fixtures/cluster-fixture.ts';
+import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 
 /**
  * Creates two real directories, `locations`, with the same three snapshots, and a watcher that can check

@@ -1,15 +1,15 @@
 // Tests the order in which a recovery considers the snapshots at its destinations. The storage is in memory.
 
 import { expect, it } from 'vitest';
-import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
-import { keyPrefix } from '../../../../src/base/object-key.ts';
-import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
-import type { Destination } from '../../../../src/core/cluster/cluster.ts';
-import type { Recovery } from '../../../../src/recovery/recovery.ts';
-import { readTimeline } from '../../../../src/selection/read-timeline.ts';
-import { FakeHost } from '../../../support/fakes/fake-host.ts';
-import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
-import { addSnapshot, destinationOf, snapshotNamesIn } from '../../../support/fixtures/cluster-fixture.ts';
+import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import { keyPrefix } from '../../../src/base/object-key.ts';
+import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
+import type { Destination } from '../../../src/core/cluster/cluster.ts';
+import type { Recovery } from '../../../src/recovery/recovery.ts';
+import { readTimeline } from '../../../src/selection/read-timeline.ts';
+import { FakeHost } from '../../support/fakes/fake-host.ts';
+import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { addSnapshot, destinationOf, snapshotNamesIn } from '../../support/fixtures/cluster-fixture.ts';
 
 const recoveryFrom = (destinations: readonly Destination[]) =>
   ({

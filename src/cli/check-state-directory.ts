@@ -1,11 +1,11 @@
 import type { Note } from '../base/note.ts';
 import { warnIfFallbackDirectory } from '../base/users/fallback-directory.ts';
 import { isOwnDescriptor } from '../base/users/trusted-file.ts';
-import { findConfig, findConfiguredSpoolPath } from '../cli/clusters/load-configuration.ts';
-import type { CommandContext } from '../cli/context.ts';
 import { findOldUnitDirectory } from '../configuration/service.ts';
 import { findStateDirectory } from '../configuration/state-directory.ts';
 import { ignoreCodes } from '../errors.ts';
+import { findConfig, findConfiguredSpoolPath } from './clusters/load-configuration.ts';
+import type { CommandContext } from './context.ts';
 
 /** Recommends a lasting state directory if the daemon only has a fallback directory. */
 export async function warnIfStateIsTemporary(context: CommandContext): Promise<readonly Note[]> {

@@ -4,13 +4,13 @@
 import { cp, readdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import { HOUR_MS } from '../../../../src/base/units.ts';
-import { createSigningKey, ProgramHost } from '../../../support/catalog/program-host.ts';
-import { SnapshotDirectory } from '../../../support/catalog/snapshot-directory.ts';
-import type { Settings } from '../../../support/fixtures/program-fixture.ts';
-import { clusterNameOf, mountSecret, secretOf } from '../../../support/fixtures/recovery-fixture.ts';
-import { scratchDirectory } from '../../../support/helpers/scratch.ts';
-import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
+import { HOUR_MS } from '../../../src/base/units.ts';
+import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
+import { SnapshotDirectory } from '../../support/catalog/snapshot-directory.ts';
+import type { Settings } from '../../support/fixtures/program-fixture.ts';
+import { clusterNameOf, mountSecret, secretOf } from '../../support/fixtures/recovery-fixture.ts';
+import { scratchDirectory } from '../../support/helpers/scratch.ts';
+import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 
 /** Starts a server, and a host that signs its snapshots. `addHost` adds one with the same settings. */
 async function createFixture(extraSettings: Settings = {}, destinationSettings: Settings = {}) {

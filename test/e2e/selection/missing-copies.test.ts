@@ -2,17 +2,17 @@
 // destinations. The storage is in memory.
 
 import { describe, expect, it } from 'vitest';
-import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
-import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
-import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
-import { EMPTY_VIEW } from '../../../../src/core/catalog/view.ts';
-import type { Destination } from '../../../../src/core/cluster/cluster.ts';
-import type { StoredSnapshot } from '../../../../src/core/snapshot/stored-snapshot.ts';
-import { copySnapshot } from '../../../../src/core/storage/snapshots/copy.ts';
-import { SnapshotError } from '../../../../src/errors.ts';
-import { findMissingCopies } from '../../../../src/selection/missing-copies.ts';
-import { FakeClock } from '../../../support/fakes/fake-clock.ts';
-import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
+import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
+import { DAY_MS, HOUR_MS } from '../../../src/base/units.ts';
+import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
+import { EMPTY_VIEW } from '../../../src/core/catalog/view.ts';
+import type { Destination } from '../../../src/core/cluster/cluster.ts';
+import type { StoredSnapshot } from '../../../src/core/snapshot/stored-snapshot.ts';
+import { copySnapshot } from '../../../src/core/storage/snapshots/copy.ts';
+import { SnapshotError } from '../../../src/errors.ts';
+import { findMissingCopies } from '../../../src/selection/missing-copies.ts';
+import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
 import {
   CLUSTER_ID,
   type ClusterFixture,
@@ -21,8 +21,8 @@ import {
   destinationOf,
   runFor,
   snapshotNamesIn,
-} from '../../../support/fixtures/cluster-fixture.ts';
-import { EXAMPLE_SUMMARY } from '../../../support/fixtures/manifest.ts';
+} from '../../support/fixtures/cluster-fixture.ts';
+import { EXAMPLE_SUMMARY } from '../../support/fixtures/manifest.ts';
 
 const START_MS = Date.parse('2026-03-01T00:00:00Z');
 const EVERY_SIX_HOURS = {

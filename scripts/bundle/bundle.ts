@@ -3,7 +3,7 @@
 import { execFileSync } from 'node:child_process';
 import { chmod } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { type BuildOptions, build, type Metafile } from 'esbuild';
+import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild';
 import PACKAGE from '../../package.json' with { type: 'json' };
 import { CHUNK_FILES, chunkEntry, importFromChunks } from './chunks.ts';
 
@@ -36,6 +36,15 @@ const PROGRAM_OPTIONS = {
   external: ['cpu-features', '*.node'],
 } satisfies BuildOptions;
 
+/** Replaces the only file that imports the recoveries, so that none of their code gets into the bundle. */
+const LEAVE_OUT_RECOVERY: Plugin = {
+  name: 'without-recovery',
+  setup({ onLoad }) {
+    const contents = 'export const RECOVERY_PART = undefined;';
+    onLoad({ filter: /\/src\/cli\/recovery-part\.ts$/ }, () => ({ contents }));
+  },
+};
+
 /**
  * Returns the ID of the current commit. In a source archive or a container build, it is unknown unless
  * SOURCE_COMMIT is set.
@@ -56,13 +65,13 @@ function readCommit(): string {
 /**
  * Writes the program to `file`, and its chunks to the same directory. Each file gets a source map.
  */
-export async function bundle(file: string): Promise<readonly Metafile[]> {
+export async function bundle(file: string, { withoutRecovery = false } = {}): Promise<readonly Metafile[]> {
   const imported = new Set<string>();
   const main = await build({
     ...PROGRAM_OPTIONS,
     entryPoints: ['src/main.ts'],
     outfile: file,
-    plugins: [importFromChunks(imported)],
+    plugins: [importFromChunks(imported), ...(withoutRecovery ? [LEAVE_OUT_RECOVERY] : [])],
     define: {
       __CHUNK_FILES__: JSON.stringify(CHUNK_FILES),
       __VERSION__: JSON.stringify(PACKAGE.version),

@@ -4,7 +4,11 @@ import { findNearestWord } from '../base/text/nearest.ts';
 import { VERSION } from '../base/version.ts';
 import { SnapshotError } from '../errors.ts';
 import type { ParsedCommand } from './context.ts';
-import { createProgram } from './program.ts';
+import { createProgram, findRecoveryFeature, RECOVERY_COMMANDS } from './program.ts';
+import { RECOVERY_PART } from './recovery-part.ts';
+
+const WITHOUT_RECOVERY_HELP = `These need the full build, because this one is without recovery:
+  ${RECOVERY_COMMANDS.join(', ')}, verify --keys`;
 
 /**
  * Returns the command with its arguments and flags. Returns undefined if it has only printed help, the
@@ -17,6 +21,7 @@ export async function parseCommandLine(host: Host): Promise<ParsedCommand | unde
     ? (await import('../drivers/drivers.ts')).DRIVERS_BY_NAME.keys()
     : [];
   const program = createProgram(driverNames);
+  if (!RECOVERY_PART) program.addHelpText('after', WITHOUT_RECOVERY_HELP);
 
   const { sharedFlags, words } = splitLeadingFlags(host.argv);
   const [first, ...rest] = words;
@@ -25,7 +30,7 @@ export async function parseCommandLine(host: Host): Promise<ParsedCommand | unde
     return undefined;
   }
   if (['version', '-v', '--version'].includes(first ?? '')) {
-    host.out(`vault-snapshotd ${VERSION}\n`);
+    host.out(`vault-snapshotd ${VERSION}${RECOVERY_PART ? '' : ' (without recovery)'}\n`);
     return undefined;
   }
   const [helpTopic] = rest;
@@ -54,7 +59,16 @@ export async function parseCommandLine(host: Host): Promise<ParsedCommand | unde
     if (error.exitCode === 0) return undefined;
     throw toUsageError(error);
   }
+  if (parsed && !RECOVERY_PART) refuseRecovery(parsed);
   return parsed && withConfigArgument(parsed, program);
+}
+
+function refuseRecovery(command: ParsedCommand): void {
+  const feature = findRecoveryFeature(command);
+  if (feature === undefined) return;
+  throw new SnapshotError('usage', `"${feature}" needs the full build`, {
+    advice: 'run it with a binary that was built without the flag --without-recovery',
+  });
 }
 
 /** Separates the flags that every command has, such as `--config FILE`, from the start of the arguments. */

@@ -52,8 +52,12 @@ export const CLEAN_ENVIRONMENT: Environment = {
 };
 
 /** Starts the built program with a clean environment. It is killed when the current test ends. */
-export function startProgram(args: readonly string[], env: Environment = {}): RunningProgram {
-  const [command, wrappedArgs] = dyingWithParent(PROGRAM, args);
+export function startProgram(
+  args: readonly string[],
+  env: Environment = {},
+  program = PROGRAM,
+): RunningProgram {
+  const [command, wrappedArgs] = dyingWithParent(program, args);
   const child = spawn(command, [...wrappedArgs], {
     env: { ...CLEAN_ENVIRONMENT, ...env },
     stdio: ['ignore', 'pipe', 'pipe'],

@@ -1,7 +1,6 @@
 // Tests the program that `npm run build:binary -- --without-recovery` builds. It runs as a bundle here, because the
 // executable takes much longer to build.
 
-import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { bundle } from '../../scripts/bundle/bundle.ts';
@@ -29,10 +28,14 @@ it('backs up, checks, verifies and alerts without any code for recoveries', asyn
     startProgram([script, ...args, '--config', config], {}, process.execPath);
 
   expect((await start('version').ended).stdout).toMatch(/^vault-snapshotd \S+ \(without recovery\)\n$/);
-  for (const command of ['check', 'snapshot', 'verify']) {
-    const { code, stdout, stderr } = await start(command).ended;
+
+  await start().line(/run done/);
+  expect(await snapshotsIn(destination)).toHaveLength(1);
+  for (const args of [['verify'], ['check', '--send-alert']]) {
+    const { code, stdout, stderr } = await start(...args).ended;
     expect(code, stdout + stderr).toBe(0);
   }
+  expect(receiver.received.map(({ body }) => body)).toEqual([expect.stringContaining('test alert')]);
 
   for (const [args, feature] of [
     [['restore'], 'restore'],
@@ -42,10 +45,4 @@ it('backs up, checks, verifies and alerts without any code for recoveries', asyn
     expect({ code, stdout }).toEqual({ code: 2, stdout: '' });
     expect(stderr).toContain(`"${feature}" needs the full build`);
   }
-
-  const [name] = await snapshotsIn(destination);
-  await rm(join(destination, name!));
-  await start().until('the alert', async () =>
-    receiver.received.some(({ body }) => body.includes('missing')),
-  );
 });

@@ -6,6 +6,7 @@
 import { bestEffort, withTimeout } from '../base/async/timeout.ts';
 import { keepsEverything } from '../configuration/keys/retention.ts';
 import { readView } from '../core/catalog/read/read-view.ts';
+import { describeUnreadableCatalog } from '../core/catalog/retention/holds.ts';
 import { EMPTY_VIEW } from '../core/catalog/view.ts';
 import type { Cluster, Destination } from '../core/cluster/cluster.ts';
 import type { ListedDestination } from '../core/cluster/space/measure-space.ts';
@@ -68,13 +69,14 @@ async function collectProofs(
   const options = { name: probeName(), triesOverwrite: hasConditionalWrites, forcesMultipart: true };
   const access = await probe(destination, options, signal);
   if (!destination.isWriteOnly) requirePermissions(destination, access);
-  const listed = access.listError
-    ? { name, snapshots: [] }
+  const { listed, readError } = access.listError
+    ? { listed: { name, snapshots: [] }, readError: undefined }
     : await checkContents(cluster, destination, signal);
   const limitations = await destination.storage.findLimitations(destination.prefix, signal);
 
   const proofs: readonly ProofLine[] = [
     ...describeAccess(destination, access),
+    ...describeReading(destination, access, readError),
     hasConditionalWrites ? describeOverwrite(access) : describeLimitation(OVERWRITABLE),
     ...limitations.map(describeLimitation),
     ...(await proveSafeguards(destination, access, signal)),
@@ -95,14 +97,14 @@ async function checkContents(
   cluster: Cluster,
   destination: Destination,
   signal: AbortSignal,
-): Promise<ListedDestination> {
+): Promise<{ readonly listed: ListedDestination; readonly readError: SnapshotError | undefined }> {
   const { storage } = destination;
   // The forecast of the free space only needs the latest snapshot, how many there are, and the recorded rule.
   const context = { previous: EMPTY_VIEW, clusterId: cluster.id, now: cluster.clock.now(), limit: 1 };
-  const { snapshots, count, catalog } = await readView(destination, context, signal);
+  const { snapshots, count, catalog, readError } = await readView(destination, context, signal);
   const [latest] = snapshots;
   await refuseOtherCluster(cluster, storage.name, latest && clusterIdOf(latest), signal);
-  return { name: storage.name, snapshots, count, catalog };
+  return { listed: { name: storage.name, snapshots, count, catalog }, readError };
 }
 
 /**
@@ -119,6 +121,21 @@ async function refuseOtherCluster(
   const facts = await bestEffort((signal) => vault.describe(signal), stop);
   if (facts instanceof SnapshotError || facts.cluster_id === storedClusterId) return;
   throw otherClusterError(destination, facts.cluster_id, storedClusterId);
+}
+
+/** The probe shows a missing permission even at an empty destination. Only the listing shows a damaged catalog. */
+function describeReading(
+  { storage, retain, staticName, isWriteOnly }: Destination,
+  { isUnreadable }: ProbeResult,
+  readError: SnapshotError | undefined,
+): readonly ProofLine[] {
+  const note = (reason: string): readonly ProofLine[] => {
+    const detail = staticName === undefined ? describeUnreadableCatalog(reason, retain) : reason;
+    return [{ subject: 'read', result: 'note', detail }];
+  };
+  if (isWriteOnly) return [];
+  if (isUnreadable) return note(`cannot read or verify snapshots without ${storage.readPermission}`);
+  return readError ? note(`${readError.fact}: ${readError.advice}`) : [];
 }
 
 function describeAccess(destination: Destination, access: ProbeResult): readonly ProofLine[] {
@@ -144,12 +161,6 @@ function describeAccess(destination: Destination, access: ProbeResult): readonly
     return [...proofs, { subject: 'write_only', result: 'note', detail }];
   }
   if (isCold) proofs.push({ subject: 'read', result: 'skipped', detail: 'did not read (archive tier)' });
-  if (isUnreadable) {
-    const detail =
-      `cannot read without ${destination.storage.readPermission}: snapshots there are not verified, ` +
-      'and the daemon alerts about that';
-    proofs.push({ subject: 'read', result: 'note', detail });
-  }
   if (deleteError) {
     const detail = 'cannot delete, so probes and old catalogs stay there: allow that before you set "retain"';
     proofs.push({ subject: 'delete', result: 'note', detail });

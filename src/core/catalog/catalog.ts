@@ -4,8 +4,8 @@
 // catalog is stored next to the manifests, and every node remembers the latest catalog that it has seen.
 // There are two rules:
 //
-// 1. A snapshot is only deleted after a catalog that no longer expects it was stored. (The two exceptions, an
-//    unreadable catalog and a full destination, are explained in `commit.ts`.)
+// 1. A snapshot is only deleted after a catalog that no longer expects it was stored. So if the catalog cannot
+//    be read, nothing is deleted. (Only a full destination reverses the order: see `commit.ts`.)
 // 2. A snapshot is missing if the catalog expects it and it is not there.
 //
 // A *pin* makes retention keep a snapshot, whatever `retain` says. The published format has them in two
@@ -15,7 +15,7 @@
 // - `view.ts` has what a node knows about a destination, and `read/` reads it. This file has the fields of a
 //   catalog, and `memory.ts` says which catalog a node believes.
 // - `retention/` and `accept.ts` plan a change from a view. `mass-deletion/` and `breaks.ts` find reasons to keep
-//   more snapshots.
+//   more snapshots. To learn what retention deletes, begin with `retention/retention.ts`.
 // - `commit.ts` carries out a change. Nothing else stores a catalog, or deletes a snapshot that one can list.
 
 import { randomBytes } from 'node:crypto';

@@ -1,8 +1,8 @@
 // This is the only code that stores a catalog, or deletes a snapshot that a catalog can list. It stores the catalog
 // first, so that no node mistakes the deleted snapshots for missing ones, and it deletes nothing if that fails.
 //
-// There are two exceptions. At a full destination, the snapshots are deleted first. And a node that cannot read the
-// catalog stores none, but still deletes old snapshots that it has uploaded itself.
+// The one exception is a full destination, which has no room for the catalog. There, the same snapshots are deleted
+// first.
 
 import { inParallel } from '../../base/async/parallel.ts';
 import type { Log } from '../../base/log.ts';

@@ -49,7 +49,12 @@ export function findingsOf({
 }
 
 /** Returns what to remember of a catalog that could not be stored. */
-export function toUnstored({ losses, breaks, pins, files }: Catalog): CatalogMemory['unstored'] {
+export function toUnstored({
+  losses,
+  breaks,
+  pins,
+  files,
+}: Pick<Catalog, 'losses' | 'breaks' | 'pins' | 'files'>): CatalogMemory['unstored'] {
   const latest = files.find((name) => takenAt(name));
   return latest && losses.length + breaks.length > 0 ? { losses, breaks, pins, latest } : undefined;
 }

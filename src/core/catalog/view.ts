@@ -23,7 +23,7 @@ import {
   rememberFiles,
   rememberPins,
 } from './memory.ts';
-import type { CatalogFile, Listing } from './read/listing.ts';
+import type { Listing } from './read/listing.ts';
 import { type CatalogReading, findLatestRevision } from './read/read-catalog.ts';
 import { VerificationSchema } from './read/snapshot-metadata.ts';
 import { RetainSchema } from './retention/recorded-retain.ts';
@@ -50,7 +50,7 @@ export interface Observation extends Listing {
   readonly lastDrill: LastDrill | undefined;
   /** This is undefined with a static name. Each run overwrites the same file there, so there is no catalog. */
   readonly reading: CatalogReading | undefined;
-  /** Why this node cannot read the catalog or the manifests. It must not store a catalog then. */
+  /** Why this node cannot read the catalog or the manifests. It then stores no catalog, and deletes nothing. */
   readonly readError: SnapshotError | undefined;
 }
 
@@ -82,8 +82,7 @@ export function toView(
   if (!reading) return { ...listed, seen: [], missing: [], added: [], expired: [], latestRevision: 0 };
 
   // If this node cannot read the catalog or the manifests, it only expects the files that it has uploaded
-  // itself. So the listed files are not added. Otherwise, the node would again expect the files that its
-  // retention has just dropped.
+  // itself. It would never learn that another node's retention has dropped one of the others.
   const added = readError ? [] : [...verifiedNames(snapshots, now), ...drills];
   const memory = rememberFiles(rememberReading(settings, previous, reading, now), added);
 
@@ -138,21 +137,6 @@ export function verifiedNames(snapshots: readonly StoredSnapshot[], now: Date): 
     (snapshot) => snapshot.state === 'verified' && !isInFuture(snapshot, now),
   );
   return verified.map(({ name }) => name);
-}
-
-/** Returns the latest listed revision, if it is newer than the catalog that this node knows. */
-export function findNewerCatalog({ catalogs, catalog }: ListedView): CatalogFile | undefined {
-  return catalogs.find(({ revision }) => revision > (catalog?.revision ?? 0));
-}
-
-/** Selects the snapshots that this node has uploaded, and that no catalog can list, not even an unreadable one. */
-export function selectOwnUploads(view: ListedView): readonly StoredSnapshot[] {
-  const catalogued = new Set(view.catalog?.files);
-  const catalogStoredAt = findNewerCatalog(view)?.storedAt ?? '';
-  return view.snapshots.filter(
-    ({ name, stored_at, is_own_upload }) =>
-      is_own_upload && !catalogued.has(name) && stored_at > catalogStoredAt,
-  );
 }
 
 /** Whether a catalog has another ID than the remembered one, or a lower revision although it is newer. */

@@ -73,10 +73,7 @@ export const StoredSnapshotSchema = v.object({
    * Only `list --deleted` shows such versions.
    */
   now: v.optional(v.picklist(['deleted', 'replaced'])),
-  /**
-   * Whether this node has uploaded the snapshot. If the catalog cannot be read, retention only deletes such
-   * snapshots.
-   */
+  /** Whether this node has uploaded the snapshot. */
   is_own_upload: v.optional(v.literal(true)),
   /**
    * The cluster ID in a manifest that is not trusted. An attacker can forge this ID, so use it only to refuse

@@ -2,11 +2,14 @@
 // the catalog has recorded.
 
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
+import { KEEP_ALL } from '../../configuration/keys/retention.ts';
 import { describeSign, hasTooManyBreaks } from '../../core/catalog/breaks.ts';
 import { findExemptFromExpiry } from '../../core/catalog/catalog.ts';
 import { describeMassDeletions, type MassDeletion } from '../../core/catalog/mass-deletion/compare-counts.ts';
 import { selectRepeatedDeletions } from '../../core/catalog/mass-deletion/incidents.ts';
 import { findingsOf } from '../../core/catalog/memory.ts';
+import { adviseNewCatalog, isDamagedCatalog } from '../../core/catalog/read/read-view.ts';
+import { describeUnreadableCatalog } from '../../core/catalog/retention/holds.ts';
 import {
   type ClusterState,
   type DestinationState,
@@ -16,7 +19,7 @@ import {
 import { isDrillRecord, timeOfFile } from '../../core/snapshot/name.ts';
 import { findRestores, type StoredSnapshot } from '../../core/snapshot/stored-snapshot.ts';
 import { type Advice, advise, cli } from '../../errors.ts';
-import { addRetry, withRetrySteps } from './fix.ts';
+import { addReload, addRetry, withRetrySteps } from './fix.ts';
 import {
   acceptCommand,
   addOtherCauses,
@@ -120,13 +123,15 @@ function* checkClone(destination: DestinationState, state: ClusterState): Genera
 }
 
 function* checkReadable(destination: DestinationState, state: ClusterState): Generator<ProblemDraft> {
-  const { name, snapshots, read_failure: failure } = destination;
+  const { name, snapshots, retain = KEEP_ALL, read_failure: failure } = destination;
   if (failure) {
-    const effect = 'Until then, each node only deletes its own snapshots, and mass deletions go unnoticed';
-    const accept = advise`. To begin a new catalog instead, run ${acceptCommand('missing', [destination], state)}`;
     const cause = withRetrySteps(failure, state, 'check');
-    const advice = advise`${cause.advice}. ${effect}${failure.code === 'storage_denied' ? '' : accept}`;
-    yield draftProblem('unreadable', { ...cause, advice }, { destination: name });
+    // A watcher has its own credentials, so the nodes might well be able to read the catalog.
+    const fact = state.role === 'watcher' ? cause.fact : describeUnreadableCatalog(cause.fact, retain);
+    const advice = isDamagedCatalog(failure)
+      ? addReload(adviseNewCatalog(acceptCommand('missing', [destination], state)), state)
+      : advise`${cause.advice}. Until then, mass deletions might go unnoticed`;
+    yield draftProblem('unreadable', { ...cause, fact, advice }, { destination: name });
     return;
   }
   const unreadable = snapshots.filter((snapshot) => snapshot.state === 'unreadable');

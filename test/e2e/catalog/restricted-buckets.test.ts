@@ -85,23 +85,41 @@ describe('a bucket that forbids overwriting and deleting', () => {
 });
 
 describe('credentials that can only put, list and delete', () => {
-  it('let each node delete its own snapshots, except for pinned ones', async () => {
-    const { bucket, settings, host } = await createFixture(1);
+  it('keep all snapshots, and "status", "check" and "prune" say why', async () => {
+    const { bucket, host } = await createFixture(1);
     bucket.refuse = (request) => (isRead(request) ? 'AccessDenied' : undefined);
-    const formerLeader = await ProgramHost.create(vault, settings, 'former-leader');
-    const formerLeaderSnapshot = await formerLeader.takeSnapshot();
 
-    const kept = await host.takePinnedSnapshot();
-    await host.takeSnapshot();
-    const latest = await host.takeSnapshot();
+    const snapshots = await host.takeSnapshots(3);
 
-    expect(await bucket.snapshots()).toEqual([formerLeaderSnapshot, kept, latest]);
+    expect(await host.problems()).toMatchObject([{ topic: 'unreadable', level: 'attention' }]);
+    await expectPause(host, 's3:GetObject');
+    expect(await bucket.snapshots()).toEqual(snapshots);
     expect(await bucket.catalogs()).toEqual([]);
-    const problems = await host.problems();
-    expect(problems).toMatchObject([{ topic: 'unreadable', level: 'attention' }]);
-    expect(JSON.stringify(problems)).toContain('s3:GetObject');
   });
 });
+
+describe('a catalog in an archive tier', () => {
+  it('keeps all snapshots, and "status", "check" and "prune" say why', async () => {
+    const { bucket, host } = await createFixture(1);
+    const first = await host.takeSnapshot();
+    await host.loseState();
+    bucket.refuse = ({ action, file }) =>
+      action === 'get' && file.includes('catalog-') ? 'InvalidObjectState' : undefined;
+
+    const later = await host.takeSnapshots(2);
+
+    await expectPause(host, 'restore-object');
+    expect(await bucket.snapshots()).toEqual([first, ...later]);
+  });
+});
+
+async function expectPause(host: ProgramHost, nextStep: string): Promise<void> {
+  for (const command of [['status'], ['check'], ['prune', '--dry-run'], ['prune', '--yes']]) {
+    const output = JSON.stringify(await host.run(...command));
+    expect(output).toContain('retention is paused, so the destination will fill up');
+    expect(output).toContain(nextStep);
+  }
+}
 
 describe('an archive tier', () => {
   /** Moves these files to the archive tier, where `HEAD` still works. */

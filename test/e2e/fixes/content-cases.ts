@@ -312,7 +312,7 @@ export const UNREADABLE: FixCases = [
       for (const file of await directory.records(/^catalog-/)) await directory.writeRecord(file, {});
       await host.loseState();
       await fixture.start(host);
-      return { message: 'cannot use the catalog', steps: { 'check "public_key"': doNothing } };
+      return { message: 'cannot use the catalog', steps: { 'if "public_key"': doNothing } };
     },
   },
   {
@@ -327,7 +327,6 @@ export const UNREADABLE: FixCases = [
       return {
         message: 'cannot use the catalog',
         steps: { 'aws s3api restore-object': allowAll(bucket) },
-        skips: [ACCEPT_MISSING],
       };
     },
   },

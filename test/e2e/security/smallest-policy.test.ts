@@ -55,7 +55,7 @@ const { vault } = await sharedVault();
 describe('a daemon that can only put, list and delete', () => {
   for (const { name, store, missingPermission, restrict } of CLOUDS) {
     itConcurrent(
-      `takes one snapshot per interval, deletes its old ones and names the permission: ${name}`,
+      `takes one snapshot per interval, deletes none and names the permission: ${name}`,
       async () => {
         const destination = await newDestination(store);
         const foreignKey = objectKey(`${destination.prefix}/${OLD_AGENT_SNAPSHOT}`);
@@ -67,24 +67,22 @@ describe('a daemon that can only put, list and delete', () => {
         });
 
         const daemon = host.spawnDaemon();
-        const timesMs: number[] = [];
-        while (timesMs.length < 3)
-          timesMs.push(takenAt(JSON.parse(await daemon.line(/run_done/)).name)!.getTime());
+        const names: string[] = [];
+        while (names.length < 3) names.push(JSON.parse(await daemon.line(/run_done/)).name);
+        const timesMs = names.map((name) => takenAt(name)!.getTime());
         // The first snapshot can be at the very end of its interval, but a whole interval lies between it and
         // the third.
         expect(timesMs[2]! - timesMs[0]!).toBeGreaterThanOrEqual(INTERVAL_MS);
-        await daemon.until('a deletion', async () =>
-          daemon.lines.join('\n').includes('"event":"snapshot_pruned"'),
+        await daemon.until('retention', async () =>
+          daemon.lines.join('\n').includes('"event":"retention_paused"'),
         );
         await stopDaemon(daemon);
 
         // A daemon that is stopped might not finish its retention, so a command takes the last snapshot.
         await host.configure({ frequency: '1h' });
         const latest = await host.takeSnapshot();
-        expect(await namesAt(destination)).toEqual({
-          snapshots: [OLD_AGENT_SNAPSHOT, latest],
-          manifests: [`${latest}.json`],
-        });
+        const { snapshots } = await namesAt(destination);
+        expect(snapshots).toEqual(expect.arrayContaining([OLD_AGENT_SNAPSHOT, ...names, latest]));
         expect(await host.problems()).toMatchObject([
           { topic: 'unreadable', fix: expect.stringContaining(missingPermission) },
         ]);

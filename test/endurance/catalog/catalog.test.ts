@@ -710,13 +710,13 @@ describe('credentials that cannot read', () => {
     };
   };
 
-  it("take one snapshot per interval, and only delete this node's own", async () => {
+  it('take one snapshot per interval, and delete none', async () => {
     const { aws, leader, standby, clock } = await createCluster(keepLast(2));
     addSnapshot(aws, new Date(+clock.now() - DAY_MS));
     denyReading(aws);
     await runDaemons([leader, standby], 4.5 * HOUR_MS);
     expect(leader.log.of('snapshot_delivered')).toHaveLength(5);
-    expect(snapshotTimesIn(aws)).toEqual(['2026-02-28T12:00', '2026-03-01T15:00', '2026-03-01T16:00']);
+    expect(timesOfDayIn(aws)).toEqual(['12:00', '12:00', '13:00', '14:00', '15:00', '16:00']);
     expect([leader, standby].map(topicsOf)).toEqual([['unreadable'], ['unreadable']]);
   });
 
@@ -730,20 +730,34 @@ describe('credentials that cannot read', () => {
     expect(snapshotTimesIn(aws)).toEqual(['2026-03-01T12:00', '2026-03-01T13:00', '2027-01-01T00:00']);
   });
 
-  it('name the permission that they lack, store no catalog, and report nothing once they have it', async () => {
+  it('name the permission that they lack, store no catalog, and resume retention once they have it', async () => {
     const { aws, leader, standby, clock } = await createCluster(keepLast(2));
     denyReading(aws);
     await runDaemons([leader, standby], 3.5 * HOUR_MS);
     expect(findProblems(leader.state, clock.now())).toMatchObject([
       {
         level: 'attention',
-        message: 'cannot read the catalog and the manifests without the permission s3:GetObject',
+        message:
+          'retention is paused, so the destination will fill up: ' +
+          'cannot read the catalog and the manifests without the permission s3:GetObject',
       },
     ]);
     expect(catalogsIn(aws)).toEqual([]);
     aws.step = async () => undefined;
     await runDaemons([leader, standby], 20 * MINUTE_MS);
     expect([leader, standby].map(topicsOf)).toEqual([[], []]);
+    await runDaemons([leader, standby], HOUR_MS);
+    expect(timesOfDayIn(aws)).toEqual(['15:00', '16:00']);
+    expect([leader, standby].map(topicsOf)).toEqual([[], []]);
+  });
+
+  it('cause no warning about retention if "retain" keeps everything anyway', async () => {
+    const { aws, leader, clock } = await createCluster({ retain: KEEP_ALL });
+    denyReading(aws);
+    await runDaemons([leader], 1.5 * HOUR_MS);
+    expect(findProblems(leader.state, clock.now())).toMatchObject([
+      { message: 'cannot read the catalog and the manifests without the permission s3:GetObject' },
+    ]);
   });
 
   it('still report that a snapshot of this node is missing, until you accept that', async () => {
@@ -760,12 +774,12 @@ describe('credentials that cannot read', () => {
     expect(topicsOf(leader)).toEqual(['unreadable']);
   });
 
-  it('delete nothing that the remembered catalog expects, so other nodes miss nothing', async () => {
+  it('delete nothing, even with a remembered catalog', async () => {
     const { aws, leader, standby } = await createCluster(keepLast(2));
     await runDaemons([leader, standby], 2.5 * HOUR_MS);
     denyReading(aws);
     await runDaemons([leader, standby], 4 * HOUR_MS);
-    expect(timesOfDayIn(aws)).toEqual(['13:00', '14:00', '17:00', '18:00']);
+    expect(timesOfDayIn(aws)).toEqual(['13:00', '14:00', '15:00', '16:00', '17:00', '18:00']);
     expect([leader, standby].map(topicsOf)).toEqual([['unreadable'], ['unreadable']]);
   });
 });
@@ -798,21 +812,33 @@ describe.each([
     return { aws, clock, fresh: newNode, catalogs };
   }
 
-  it('is not replaced, and a new leader only deletes its own snapshots', async () => {
-    const { aws, fresh: newNode, catalogs } = await startNewLeader();
+  it('is not replaced, and neither a new leader nor "prune" deletes anything', async () => {
+    const { aws, clock, fresh: newNode, catalogs } = await startNewLeader();
+    const { cluster, state } = newNode;
+    const options = { isRetainConfirmed: true };
+    const { pauseReason } = await runRetention(
+      cluster,
+      cluster.destinations[0]!,
+      state,
+      options,
+      NEVER_ABORTED,
+    );
+
     expect(catalogsIn(aws)).toEqual(catalogs);
-    expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00', '16:00']);
-    expect(topicsOf(newNode)).toEqual(['unreadable']);
-    await expect(
-      runRetention(newNode.cluster, newNode.cluster.destinations[0]!, newNode.state, {}, NEVER_ABORTED),
-    ).rejects.toThrow(/catalog/);
+    expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00', '14:00', '15:00', '16:00']);
+    const problems = findProblems(state, clock.now());
+    expect(problems).toMatchObject([
+      { topic: 'unreadable', message: expect.stringContaining('the destination will fill up') },
+    ]);
+    expect(pauseReason?.message).toContain(problems[0]!.message);
+    expect(pauseReason?.advice?.includes('accept missing')).toBe(error === undefined);
   });
 
   it('is only replaced by "accept", and not if a permission is missing', async () => {
     const { aws, clock, fresh: newNode } = await startNewLeader();
     const [{ message = '', fix = '' } = {}] = findProblems(newNode.state, clock.now());
     expect(message.includes('s3:GetObject')).toBe(error === DENIED);
-    expect(fix.includes('accept missing')).toBe(error !== DENIED);
+    expect(fix.includes('accept missing')).toBe(error === undefined);
     const { loop, stop } = startLoopWithRetention(newNode);
     await clock.advance(MINUTE_MS);
     await loop.accept('aws', { what: 'missing', confirm: 'all' });
@@ -886,7 +912,7 @@ describe('two nodes that disagree about the catalog', () => {
     expect(topicsOf(signing)).toEqual(['unsigned']);
   });
 
-  it("do not delete a node's own snapshot that a catalog which it cannot read might pin", async () => {
+  it('delete nothing on the node that cannot read it', async () => {
     const { aws, leader, clock, addNode } = await createCluster(keepLast(1));
     const denied = new MemoryStorage({ name: 'aws', objects: aws.objects, now: () => clock.now() });
     failReading(denied, DENIED, () => true);
@@ -897,7 +923,7 @@ describe('two nodes that disagree about the catalog', () => {
     leader.vault.archive = archiveWithSecrets(3);
     await runDaemons([leader], HOUR_MS);
     await runDaemons([restricted], 2 * HOUR_MS);
-    expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00', '15:00']);
+    expect(timesOfDayIn(aws)).toEqual(['12:00', '13:00', '13:30', '14:00', '15:00']);
   });
 });
 

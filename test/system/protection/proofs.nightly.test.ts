@@ -165,7 +165,7 @@ describe('restricted credentials', () => {
 
     expect(lines).toEqual([
       'ok wrote, listed and deleted PROBE',
-      expect.stringMatching(/^note cannot read without the permission s3:GetObject/),
+      expect.stringMatching(/^note .*cannot read or verify snapshots without the permission s3:GetObject/),
       OVERWRITE_PROVED,
       expect.stringMatching(/^skipped s3_options.ServerSideEncryption: not proved/),
     ]);

@@ -5,7 +5,7 @@ import { INACCESSIBLE_FILE_CODES, isInFuture, type StoredSnapshot } from '../../
 import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { readDrill } from '../../storage/snapshots/results.ts';
 import { type Comparison, checkForMassDeletion, selectSinceRestore } from '../mass-deletion/mass-deletion.ts';
-import { findNewerCatalog, type ListedView, selectOwnUploads } from '../view.ts';
+import type { ListedView } from '../view.ts';
 
 export interface InspectionContext {
   readonly now: Date;
@@ -58,13 +58,18 @@ function rulesFromCatalog({ catalog }: ListedView, { lastAcceptedAt }: Inspectio
   };
 }
 
-function rulesWithoutCatalog(view: ListedView) {
-  const [latest] = selectOwnUploads(view);
+/** Without the catalog, only this node's latest upload is checked, unless a catalog might already cover it. */
+function rulesWithoutCatalog({ snapshots, catalogs, catalog, denied }: ListedView) {
+  const unreadable = catalogs.find(({ revision }) => revision > (catalog?.revision ?? 0));
+  const upload = snapshots.find(({ is_own_upload }) => is_own_upload);
+  const isUnchecked =
+    upload && !catalog?.files.includes(upload.name) && upload.stored_at > (unreadable?.storedAt ?? '');
+  const newName = isUnchecked ? upload.name : undefined;
   return {
     // Without the permission to read manifests, there is nothing to compare.
-    isNew: (name: string) => name === latest?.name && !view.denied.has(name),
+    isNew: (name: string) => name === newName && !denied.has(name),
     pending: new Set<string>(),
     // The unreadable catalog might record that an earlier deletion was accepted.
-    acceptedAt: findNewerCatalog(view)?.storedAt ?? view.catalog?.deletion_accepted_at ?? undefined,
+    acceptedAt: unreadable?.storedAt ?? catalog?.deletion_accepted_at ?? undefined,
   };
 }

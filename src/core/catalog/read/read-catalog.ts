@@ -60,8 +60,8 @@ type RevisionReading =
  *
  * The two results without a catalog differ in what they allow. After `nothing new`, retention relies on the
  * remembered catalog, so a wrong `nothing new` can delete a snapshot that the real catalog pins. After
- * `unreadable`, the node stores no catalog and reports a problem, so a forged file should not cause that
- * result.
+ * `unreadable`, the node stores no catalog, deletes nothing and reports a problem, so a forged file should not
+ * cause that result.
  */
 export async function readCatalog(
   folder: SnapshotFolder,

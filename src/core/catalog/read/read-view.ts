@@ -1,7 +1,7 @@
 // This folder reads a destination, and never writes to it. This file makes a view from a listing (`listing.ts`,
 // `snapshot-metadata.ts`) and the catalog (`read-catalog.ts`). Retention also needs `inspect-new-files.ts`.
 
-import { formatMessage, hasCode, type SnapshotError } from '../../../errors.ts';
+import { type Advice, advise, cli, formatMessage, hasCode, type SnapshotError } from '../../../errors.ts';
 import { INACCESSIBLE_FILE_CODES, isInFuture, lacksManifest } from '../../snapshot/stored-snapshot.ts';
 import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
 import { readLatestDrill, splitDrillRecords } from '../../storage/snapshots/results.ts';
@@ -85,13 +85,21 @@ function findReadError(
   if (error.code !== 'storage_denied')
     return error.reworded({
       message: `cannot use the catalog: ${formatMessage(error, storage.name)}`,
-      advice: hasCode(error, 'object_cold', 'storage_misconfigured')
-        ? error.parts.advice
-        : 'check "public_key" and "cluster.name" on this host. If they are correct, find out who can write there',
+      advice: isDamagedCatalog(error) ? adviseNewCatalog(cli('accept missing')) : error.parts.advice,
     });
   const permission = storage.readPermission;
   return error.reworded({
     message: `cannot read the catalog and the manifests without ${permission}`,
     advice: `give the daemon ${permission} at this destination`,
   });
+}
+
+/** Whether a read error is about the content of the catalog, and not about access to it. */
+export function isDamagedCatalog({ code }: Pick<SnapshotError, 'code'>): boolean {
+  return code === 'unsigned' || code === 'storage_mismatch';
+}
+
+export function adviseNewCatalog(acceptCommand: Advice): Advice {
+  return advise`if "public_key" and "cluster.name" are correct on this host, the catalog is damaged or forged:
+    run ${acceptCommand} to begin a new one`;
 }

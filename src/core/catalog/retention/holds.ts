@@ -1,7 +1,7 @@
 // A *hold* is a reason to keep a snapshot, whatever the policy says. Each kind of hold is one function in this file.
 
 import { formatDuration, HOUR_MS, MINUTE_MS } from '../../../base/units.ts';
-import type { RetentionPolicy } from '../../../configuration/keys/retention.ts';
+import { keepsEverything, type RetentionPolicy } from '../../../configuration/keys/retention.ts';
 import { type Advice, advise, cli, type ErrorCode, SnapshotError } from '../../../errors.ts';
 import { timeOfFile } from '../../snapshot/name.ts';
 import {
@@ -213,6 +213,11 @@ export function findPauseReason(
   const difference = `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'}`;
   const advice = 'correct the wrong clock, for example with "timedatectl set-ntp true"';
   return pausedError(`this host's clock is ${difference} Vault's clock`, advice);
+}
+
+/** Adds the effect to the reason why a catalog cannot be read. The alert, `check` and `prune` all say this. */
+export function describeUnreadableCatalog(reason: string, retain: RetentionPolicy): string {
+  return keepsEverything(retain) ? reason : `retention is paused, so the destination will fill up: ${reason}`;
 }
 
 function pausedError(message: string, advice: Advice, code: ErrorCode = 'refused'): SnapshotError {

@@ -5,6 +5,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { baseName } from '../../../base/object-key.ts';
 import { DAY_MS, WEEK_MS } from '../../../base/units.ts';
 import { KEEP_ALL, keepsEverything, type RetentionPolicy } from '../../../configuration/keys/retention.ts';
+import type { SnapshotError } from '../../../errors.ts';
 import { takenAt } from '../../snapshot/name.ts';
 import {
   isFromOtherCluster,
@@ -23,10 +24,10 @@ import {
   toFileList,
 } from '../catalog.ts';
 import type { PlannedChange } from '../commit.ts';
-import { expectedFiles, findingsOf, forgetFiles, toUnstored } from '../memory.ts';
+import { expectedFiles, findingsOf, toUnstored } from '../memory.ts';
 import type { Inspection, InspectionContext } from '../read/inspect-new-files.ts';
-import { type ListedView, selectOwnUploads, verifiedNames } from '../view.ts';
-import type { HoldContext } from './holds.ts';
+import { type ListedView, verifiedNames } from '../view.ts';
+import { describeUnreadableCatalog, type HoldContext } from './holds.ts';
 import { recordRetain } from './recorded-retain.ts';
 import { planRetention, type RetentionPlan } from './retention.ts';
 
@@ -47,7 +48,7 @@ export interface Update extends PlannedChange {
 }
 
 export function planUpdate(view: ListedView, inspection: Inspection, context: UpdateContext): Update {
-  if (view.readError) return planWithoutCatalog(view, inspection, context);
+  if (view.readError) return keepEverything(view, view.readError, inspection);
   const next = extendCatalog(view, inspection, context);
   // The catalog stops expecting a missing snapshot when retention would have deleted it anyway.
   const missing = view.missing.filter((name) => takenAt(name));
@@ -62,40 +63,27 @@ export function planUpdate(view: ListedView, inspection: Inspection, context: Up
 }
 
 /**
- * An unreadable catalog might pin any snapshot that existed when it was stored. So this node stores no catalog, and
- * only applies its own `retain` to the snapshots that it has uploaded since, because it knows their manifests.
+ * An unreadable catalog might pin any snapshot, so this plan deletes nothing and stores no catalog. The node
+ * remembers any mass deletion itself, so that it is still reported.
  */
-function planWithoutCatalog(
+function keepEverything(
   view: ListedView,
+  readError: SnapshotError,
   { deletions, compared }: Inspection,
-  context: UpdateContext,
 ): Update {
-  const remembered = view.catalog ?? newCatalog('');
+  const keep = view.snapshots.map(({ name }) => ({ name, reasons: ['the catalog cannot be read'] }));
+  const pauseReason = readError.reworded({ fact: describeUnreadableCatalog(readError.fact, view.retain) });
+  const plan = { keep, remove: [], pauseReason };
+  if (compared.length === 0) return { plan };
+
   const { losses, breaks } = findingsOf(view);
-  const next = {
-    ...remembered,
+  const unstored = toUnstored({
     files: toFileList(expectedFiles(view)),
-    pins: collectTimedPins(remembered.pins, view.snapshots, [], context.now),
+    pins: view.catalog?.pins ?? [],
     losses: mergeMassDeletions(losses, deletions),
     breaks,
-  };
-  const ownUploads = new Set(selectOwnUploads(view));
-  const catalogued = new Set(remembered.files);
-  const missing = view.missing.filter((name) => takenAt(name) && !catalogued.has(name));
-  const decision = planRetention(
-    { ...next, snapshots: [...ownUploads], missing, policy: view.retain },
-    context,
-  );
-  const others = view.snapshots
-    .filter((snapshot) => !ownUploads.has(snapshot))
-    .map(({ name }) => ({ name, reasons: ['the catalog cannot be read'] }));
-  const update = toUpdate(view, decision, context, ownUploads);
-  const unstored = compared.length > 0 ? toUnstored(next) : view.unstored;
-  return {
-    ...update,
-    plan: { ...update.plan, keep: [...update.plan.keep, ...others] },
-    unlessStored: (memory) => ({ ...forgetFiles(memory, decision.remove), unstored }),
-  };
+  });
+  return { plan, unlessStored: (memory) => ({ ...memory, unstored }) };
 }
 
 /** Returns the catalog with everything that is new, before retention drops anything. */
@@ -167,14 +155,13 @@ function collectTimedPins(
   return mergeTimedPins(pins, now);
 }
 
-/** Finds the files to delete for a decision about `subjects`. Such a decision also drops missing snapshots. */
+/** Finds the files to delete for a decision, which is also about the missing snapshots. */
 function toUpdate(
-  { snapshots, leftovers, missing, retain, readError }: ListedView,
+  { snapshots, leftovers, missing, retain }: ListedView,
   { keep, remove, pauseReason }: RetentionPlan,
   { isRetainConfirmed }: UpdateContext,
-  subjects: Iterable<StoredSnapshot> = snapshots,
 ): Update {
-  const existing = new Set(Array.from(subjects, ({ name }) => name));
+  const existing = new Set(snapshots.map(({ name }) => name));
   const plan = {
     keep: keep.filter(({ name }) => existing.has(name)),
     remove: remove.filter((name) => existing.has(name)),
@@ -189,8 +176,7 @@ function toUpdate(
   // A missing snapshot needs its manifest to count as verified when an operator puts it back.
   const dropped = new Set(remove);
   const awaited = new Set(missing.filter((name) => !dropped.has(name)).map((name) => `${name}.json`));
-  // Without read permission, it is impossible to confirm that a snapshot is gone, so its leftover files stay.
-  const unneeded = readError ? [] : leftovers.filter((key) => !awaited.has(baseName(key)));
+  const unneeded = leftovers.filter((key) => !awaited.has(baseName(key)));
   return { plan, toDelete: { snapshots: plan.remove, max, leftovers: unneeded } };
 }
 

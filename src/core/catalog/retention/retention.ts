@@ -1,11 +1,13 @@
 // This folder decides which snapshots retention deletes. It does no I/O, and does not read the clock.
 //
 // **A snapshot is deleted unless the policy keeps it, or there is a hold on it.** That decision is in this file.
+// It needs the catalog: if that cannot be read, nothing is deleted.
 //
 // - `recorded-retain.ts` says which policy applies, because a lower `retain` has to wait.
 // - `rules.ts` applies the policy: `last`, `daily` and so on.
 // - `holds.ts` has every other reason to keep a snapshot, and the reasons to pause retention altogether.
-// - `plan.ts` works out the next catalog, limits the deletions of one run, and finds leftover manifests.
+// - `plan.ts` calls this file. It works out the next catalog, limits the deletions of one run, and finds leftover
+//   manifests.
 //
 // `core/cluster/jobs/retention-job.ts` starts this after each snapshot, and `core/catalog/commit.ts` carries out the plan.
 

@@ -56,9 +56,9 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
           const { message: reason, advice } = pauseReason;
           const fields = { event: 'retention_paused', reason, advice };
           log.warn(fields, 'retention is paused until this is resolved');
-          // A clone of the cluster and an invalid `frequency` setting already cause separate alerts. The
-          // other reasons for a pause have the code `refused`. Fail the job then, so that they cause one,
-          // too.
+          // A clone of the cluster, an unreadable catalog and an invalid `frequency` setting already cause
+          // separate alerts. The other reasons for a pause have the code `refused`. Fail the job then, so that
+          // they cause one, too.
           if (pauseReason.code === 'refused') throw pauseReason;
         }
         // With `--once`, an external timer starts the next run, so `due_at` says nothing about when that is.
@@ -102,11 +102,7 @@ interface RetentionOptions {
   readonly justStored?: string | undefined;
 }
 
-/**
- * Updates the catalog and deletes old snapshots. Rejects if the catalog cannot be stored. Without
- * `record`, it also rejects if the catalog cannot be read, because then nobody would remember that the
- * snapshots were deleted on purpose.
- */
+/** Updates the catalog and deletes old snapshots. Rejects if the catalog cannot be stored. */
 export async function runRetention(
   cluster: Cluster,
   destination: Destination,
@@ -118,7 +114,6 @@ export async function runRetention(
   const log = cluster.log.child({ destination: name });
   const plan = createPlanner(cluster, destination, state, options, signal);
   const planAndLog = async (view: ListedView, now: Date) => {
-    if (view.readError && !record) throw view.readError;
     const update = await plan(view, now);
     return { ...update, onStored: () => logExtraRetention(log, view, update) };
   };

@@ -110,11 +110,9 @@ export class Rules implements Observer {
       views.every((view) => keptBy(settings, destination, view).has(name));
     if (host.possibleSettings.every(isKeptBy))
       this.#cluster.violate(`${subject}: ${host.name} deletes ${name}, which "retain" keeps`);
-    // "A `retain` that keeps less takes two days to apply." The exception is a daemon that is not
-    // allowed to read the catalog.
+    // "A `retain` that keeps less takes two days to apply."
     const history = this.#cluster.retainHistoryAt(host, destination);
-    const canRead = !this.#cluster.faultsWithin(HOUR_MS, subject).includes('unreadable');
-    if (canRead && host.possibleSettings.every((own) => history.mustObey(own).some(isKeptBy)))
+    if (host.possibleSettings.every((own) => history.mustObey(own).some(isKeptBy)))
       this.#cluster.violate(`${subject}: ${host.name} deletes ${name}, which the recorded "retain" keeps`);
     if (this.#breaks.mustKeep(host, destination, name))
       this.#cluster.violate(`${subject}: ${host.name} deletes ${name}, which "retain" kept before a break`);

@@ -377,12 +377,13 @@ describe('the last snapshot before a mass deletion', () => {
   it('stays and is reported while the catalog cannot be read, and is recorded afterwards', async () => {
     const { aws, fixture, repair } = await createClusterWithArchivedCatalog();
     await takeHourly(fixture, [archiveWith(120), archiveWith(3), archiveWith(3)]);
-    expect(snapshotTimesIn(aws)).toEqual(['2026-03-01T12:00', '2026-03-01T13:00', '2026-03-01T15:00']);
+    expect(snapshotTimesIn(aws)).toHaveLength(4);
     expect(topicsOf(fixture).sort()).toEqual(['mass_deletion', 'unreadable']);
 
     repair();
     await takeHourly(fixture, [archiveWith(3)]);
     expect(lossesIn(fixture)).toEqual([`13:00 ${MOUNT} 120 > 3`]);
+    expect(snapshotTimesIn(aws)).toEqual(['2026-03-01T13:00', '2026-03-01T16:00']);
     expect(topicsOf(fixture)).toEqual(['mass_deletion']);
   });
 

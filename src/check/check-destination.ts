@@ -10,6 +10,7 @@ import { describeUnreadableCatalog } from '../core/catalog/retention/holds.ts';
 import { EMPTY_VIEW } from '../core/catalog/view.ts';
 import type { Cluster, Destination } from '../core/cluster/cluster.ts';
 import type { ListedDestination } from '../core/cluster/space/measure-space.ts';
+import { type ClusterState, viewOf } from '../core/cluster/state/cluster-state.ts';
 import { otherClusterError } from '../core/cluster/wrong-cluster.ts';
 import { clusterIdOf } from '../core/snapshot/stored-snapshot.ts';
 import type { Limitation } from '../core/storage/contract.ts';
@@ -38,6 +39,7 @@ export interface CheckedDestination {
 export async function checkDestination(
   cluster: Cluster,
   destination: Destination,
+  saved: ClusterState,
   stop: AbortSignal,
 ): Promise<CheckedDestination> {
   const { name } = destination.storage;
@@ -45,7 +47,7 @@ export async function checkDestination(
   const timeoutError = () => new SnapshotError('storage_unavailable', fact, { subject: name });
   try {
     return await withTimeout(stop, DESTINATION_TIMEOUT_MS, timeoutError, (signal) =>
-      collectProofs(cluster, destination, signal),
+      collectProofs(cluster, destination, saved, signal),
     );
   } catch (thrown) {
     const error = withLocation(toExpectedError(thrown, stop), destination);
@@ -62,6 +64,7 @@ function withLocation(error: SnapshotError, { storage, prefix }: Destination): S
 async function collectProofs(
   cluster: Cluster,
   destination: Destination,
+  saved: ClusterState,
   signal: AbortSignal,
 ): Promise<CheckedDestination> {
   const { name } = destination.storage;
@@ -71,7 +74,7 @@ async function collectProofs(
   if (!destination.isWriteOnly) requirePermissions(destination, access);
   const { listed, readError } = access.listError
     ? { listed: { name, snapshots: [] }, readError: undefined }
-    : await checkContents(cluster, destination, signal);
+    : await checkContents(cluster, destination, saved, signal);
   const limitations = await destination.storage.findLimitations(destination.prefix, signal);
 
   const proofs: readonly ProofLine[] = [
@@ -96,11 +99,14 @@ function requirePermissions(
 async function checkContents(
   cluster: Cluster,
   destination: Destination,
+  saved: ClusterState,
   signal: AbortSignal,
 ): Promise<{ readonly listed: ListedDestination; readonly readError: SnapshotError | undefined }> {
   const { storage } = destination;
+  // A daemon that remembers the catalog replaces a damaged one by itself, so that is nothing to report.
+  const previous = { ...EMPTY_VIEW, catalog: viewOf(saved, storage.name).catalog };
   // The forecast of the free space only needs the latest snapshot, how many there are, and the recorded rule.
-  const context = { previous: EMPTY_VIEW, clusterId: cluster.id, now: cluster.clock.now(), limit: 1 };
+  const context = { previous, clusterId: cluster.id, now: cluster.clock.now(), limit: 1 };
   const { snapshots, count, catalog, readError } = await readView(destination, context, signal);
   const [latest] = snapshots;
   await refuseOtherCluster(cluster, storage.name, latest && clusterIdOf(latest), signal);

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest';
 import { DAY_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { Bucket, isCatalog, isRead } from '../../support/catalog/bucket.ts';
 import { createEngine } from '../../support/catalog/engine.ts';
-import { createSigningKey, ProgramHost } from '../../support/catalog/program-host.ts';
+import { createSigningKey, ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 
@@ -93,7 +93,7 @@ describe('credentials that can only put, list and delete', () => {
 
     expect(await host.problems()).toMatchObject([{ topic: 'unreadable', level: 'attention' }]);
     await expectPause(host, 's3:GetObject');
-    expect(await bucket.snapshots()).toEqual(snapshots);
+    expect(await bucket.snapshots()).toEqual(expect.arrayContaining([...snapshots]));
     expect(await bucket.catalogs()).toEqual([]);
   });
 });
@@ -109,16 +109,19 @@ describe('a catalog in an archive tier', () => {
     const later = await host.takeSnapshots(2);
 
     await expectPause(host, 'restore-object');
-    expect(await bucket.snapshots()).toEqual([first, ...later]);
+    expect(await bucket.snapshots()).toEqual(expect.arrayContaining([first, ...later]));
   });
 });
 
 async function expectPause(host: ProgramHost, nextStep: string): Promise<void> {
+  const daemon = host.startDaemon();
+  await host.untilStatus('the problem', (status) => JSON.stringify(status).includes(nextStep));
   for (const command of [['status'], ['check'], ['prune', '--dry-run'], ['prune', '--yes']]) {
     const output = JSON.stringify(await host.run(...command));
     expect(output).toContain('retention is paused, so the destination will fill up');
     expect(output).toContain(nextStep);
   }
+  await stopDaemon(daemon);
 }
 
 describe('an archive tier', () => {

@@ -10,9 +10,11 @@
 import { bestEffort, withTimeout } from '../base/async/timeout.ts';
 import { keepsEverything } from '../configuration/keys/retention.ts';
 import { readView } from '../core/catalog/read/read-view.ts';
+import { describeUnreadableCatalog } from '../core/catalog/retention/holds.ts';
 import { EMPTY_VIEW } from '../core/catalog/view.ts';
 import type { Cluster, Destination } from '../core/cluster/cluster.ts';
 import type { ListedDestination } from '../core/cluster/space/measure-space.ts';
+import { type ClusterState, viewOf } from '../core/cluster/state/cluster-state.ts';
 import { otherClusterError } from '../core/cluster/wrong-cluster.ts';
 import { clusterIdOf } from '../core/snapshot/stored-snapshot.ts';
 import type { Limitation } from '../core/storage/contract.ts';
@@ -41,6 +43,7 @@ export interface CheckedDestination {
 export async function checkDestination(
   cluster: Cluster,
   destination: Destination,
+  saved: ClusterState,
   stop: AbortSignal,
 ): Promise<CheckedDestination> {
   const { name } = destination.storage;
@@ -48,7 +51,7 @@ export async function checkDestination(
   const timeoutError = () => new SnapshotError('storage_unavailable', fact, { subject: name });
   try {
     return await withTimeout(stop, DESTINATION_TIMEOUT_MS, timeoutError, (signal) =>
-      collectProofs(cluster, destination, signal),
+      collectProofs(cluster, destination, saved, signal),
     );
   } catch (thrown) {
     const error = withLocation(toExpectedError(thrown, stop), destination);
@@ -65,6 +68,7 @@ function withLocation(error: SnapshotError, { storage, prefix }: Destination): S
 async function collectProofs(
   cluster: Cluster,
   destination: Destination,
+  saved: ClusterState,
   signal: AbortSignal,
 ): Promise<CheckedDestination> {
   const { name } = destination.storage;
@@ -72,13 +76,14 @@ async function collectProofs(
   const options = { name: probeName(), triesOverwrite: hasConditionalWrites, forcesMultipart: true };
   const access = await probe(destination, options, signal);
   if (!destination.isWriteOnly) requirePermissions(destination, access);
-  const listed = access.listError
-    ? { name, snapshots: [] }
-    : await checkContents(cluster, destination, signal);
+  const { listed, readError } = access.listError
+    ? { listed: { name, snapshots: [] }, readError: undefined }
+    : await checkContents(cluster, destination, saved, signal);
   const limitations = await destination.storage.findLimitations(destination.prefix, signal);
 
   const proofs: readonly ProofLine[] = [
     ...describeAccess(destination, access),
+    ...describeReading(destination, access, readError),
     hasConditionalWrites ? describeOverwrite(access) : describeLimitation(OVERWRITABLE),
     ...limitations.map(describeLimitation),
     ...(await proveSafeguards(destination, access, signal)),
@@ -98,15 +103,18 @@ function requirePermissions(
 async function checkContents(
   cluster: Cluster,
   destination: Destination,
+  saved: ClusterState,
   signal: AbortSignal,
-): Promise<ListedDestination> {
+): Promise<{ readonly listed: ListedDestination; readonly readError: SnapshotError | undefined }> {
   const { storage } = destination;
+  // A daemon that remembers the catalog replaces a damaged one by itself, so that is nothing to report.
+  const previous = { ...EMPTY_VIEW, catalog: viewOf(saved, storage.name).catalog };
   // The forecast of the free space only needs the latest snapshot, how many there are, and the recorded rule.
-  const context = { previous: EMPTY_VIEW, clusterId: cluster.id, now: cluster.clock.now(), limit: 1 };
-  const { snapshots, count, catalog } = await readView(destination, context, signal);
+  const context = { previous, clusterId: cluster.id, now: cluster.clock.now(), limit: 1 };
+  const { snapshots, count, catalog, readError } = await readView(destination, context, signal);
   const [latest] = snapshots;
   await refuseOtherCluster(cluster, storage.name, latest && clusterIdOf(latest), signal);
-  return { name: storage.name, snapshots, count, catalog };
+  return { listed: { name: storage.name, snapshots, count, catalog }, readError };
 }
 
 /**
@@ -123,6 +131,21 @@ async function refuseOtherCluster(
   const facts = await bestEffort((signal) => vault.describe(signal), stop);
   if (facts instanceof SnapshotError || facts.cluster_id === storedClusterId) return;
   throw otherClusterError(destination, facts.cluster_id, storedClusterId);
+}
+
+/** The probe shows a missing permission even at an empty destination. Only the listing shows a damaged catalog. */
+function describeReading(
+  { storage, retain, staticName, isWriteOnly }: Destination,
+  { isUnreadable }: ProbeResult,
+  readError: SnapshotError | undefined,
+): readonly ProofLine[] {
+  const note = (reason: string): readonly ProofLine[] => {
+    const detail = staticName === undefined ? describeUnreadableCatalog(reason, retain) : reason;
+    return [{ subject: 'read', result: 'note', detail }];
+  };
+  if (isWriteOnly) return [];
+  if (isUnreadable) return note(`cannot read or verify snapshots without ${storage.readPermission}`);
+  return readError ? note(`${readError.fact}: ${readError.advice}`) : [];
 }
 
 function describeAccess(destination: Destination, access: ProbeResult): readonly ProofLine[] {
@@ -148,12 +171,6 @@ function describeAccess(destination: Destination, access: ProbeResult): readonly
     return [...proofs, { subject: 'write_only', result: 'note', detail }];
   }
   if (isCold) proofs.push({ subject: 'read', result: 'skipped', detail: 'did not read (archive tier)' });
-  if (isUnreadable) {
-    const detail =
-      `cannot read without ${destination.storage.readPermission}: snapshots there are not verified, ` +
-      'and the daemon alerts about that';
-    proofs.push({ subject: 'read', result: 'note', detail });
-  }
   if (deleteError) {
     const detail = 'cannot delete, so probes and old catalogs stay there: allow that before you set "retain"';
     proofs.push({ subject: 'delete', result: 'note', detail });

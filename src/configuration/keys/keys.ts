@@ -293,7 +293,7 @@ export const COMMON_DESTINATION_KEYS = {
   write_only: defineKey(
     'flag',
     'The credentials can only write, so the daemon does not list, verify or delete snapshots there. ' +
-      'A standby tests its credentials with one denied request at its start, after a reload, and daily. ' +
+      'Each node tests its credentials with one denied request at its start, after a reload, and daily. ' +
       'Without this key, a denied listing is a problem.',
     { default: false },
   ),

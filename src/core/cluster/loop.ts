@@ -476,11 +476,12 @@ export class Loop {
   }
 
   /**
-   * Lists the destinations now, and ends the backoff of these jobs, because the cause of their failure might
-   * be gone.
+   * Lists the destinations or tests their credentials now, and ends the backoff of these jobs, because the
+   * cause of their failure might be gone. Every reload calls this.
    */
   retryNow(jobs: readonly string[]): void {
     for (const name of jobs) this.#endBackoff(name);
+    this.#state.updateAllDestinations((destination) => ({ ...destination, login_tested_at: undefined }));
     this.#listAgain();
   }
 

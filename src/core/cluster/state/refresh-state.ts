@@ -204,7 +204,7 @@ async function refreshDestination(
   const now = cluster.clock.now();
   if (existing && isListingFresh(existing, state, now)) return existing;
   const nowTime = now.toISOString();
-  const testsLogin = isLoginTestDue(existing, state, now);
+  const testsLogin = isLoginTestDue(existing, now);
   const listing = await waitForListing(cluster, destination, state, { testsLogin }, signal);
   const previous: DestinationState = {
     ...(existing ?? { ...EMPTY_VIEW, since: nowTime, due_at: nowTime, overdue_at: nowTime }),
@@ -296,15 +296,10 @@ async function waitForListing(
   return result;
 }
 
-/** The leader needs no test of its write-only credentials, because its uploads show whether they work. */
-function isLoginTestDue(
-  destination: DestinationState | undefined,
-  { role }: ClusterState,
-  now: Date,
-): boolean {
-  if (role === 'leader') return false;
-  const { login_tested_at, is_outdated, failure } = destination ?? {};
-  if (!login_tested_at || is_outdated || failure) return true;
+/** Every node tests write-only credentials after its start and a reload, daily, and as long as they fail. */
+function isLoginTestDue(destination: DestinationState | undefined, now: Date): boolean {
+  const { login_tested_at, failure } = destination ?? {};
+  if (!login_tested_at || failure) return true;
   return now.getTime() - Date.parse(login_tested_at) >= LOGIN_TEST_INTERVAL_MS;
 }
 

@@ -9,7 +9,7 @@ import { SnapshotError } from '../../../../src/errors.ts';
 import { findProblems } from '../../../../src/monitoring/problems/problems.ts';
 import { isReporter } from '../../../../src/monitoring/problems/reporter.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
-import { STANDBY } from '../../../support/fakes/fake-vault.ts';
+import { LEADER, STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
 import { respondWith, WebReceiver } from '../../../support/fakes/web-receiver.ts';
 import {
@@ -84,18 +84,41 @@ it.each([
   expect(alertsOf(fixture)).toHaveLength(count);
 });
 
-it('tests credentials with "write_only" at the start, after a reload, and once a day', async () => {
+it.each([
+  STANDBY,
+  LEADER,
+])('tests credentials with "write_only" at the start, after a reload, and daily: $role', async (leadership) => {
   const { fixture, aws } = await createStandby(true);
-  const countListings = () => aws.steps.filter((step) => step.startsWith('list')).length;
+  fixture.vault.leaderships = [leadership];
+  let listings = 0;
+  aws.step = async (step) => {
+    if (step !== 'list') return;
+    listings++;
+    throw new SnapshotError('storage_denied', 'access denied');
+  };
   const { loop, stop } = startLoop(fixture);
   await fixture.clock.advance(2 * HOUR_MS);
-  expect(countListings()).toBe(1);
+  expect(listings).toBe(1);
   loop.retryNow([]);
   await fixture.clock.advance(23 * HOUR_MS);
-  expect(countListings()).toBe(2);
+  expect(listings).toBe(2);
   await fixture.clock.advance(2 * HOUR_MS);
-  expect(countListings()).toBe(3);
+  expect(listings).toBe(3);
   await stop();
+});
+
+it('reports invalid credentials with "write_only" until they work, even after its election', async () => {
+  const { fixture, aws, failRequestsWith } = await createStandby(true);
+  failRequestsWith(Object.assign(new Error('forbidden'), { name: 'InvalidAccessKeyId', statusCode: 403 }));
+  await checkNow(fixture);
+
+  fixture.vault.leaderships = [LEADER];
+  await checkNow(fixture);
+  expect(alertsOf(fixture)).toEqual([expect.stringContaining('InvalidAccessKeyId')]);
+
+  aws.step = async () => undefined;
+  await checkNow(fixture);
+  expect(alertsOf(fixture)).toEqual([]);
 });
 
 it('leaves the alert about an outage of the bucket to the leader', async () => {

@@ -379,7 +379,7 @@ describe('write-only credentials', () => {
     await runFor(fixture, 2 * HOUR_MS);
     expect(snapshotTimesIn(writeOnly).map((time) => time.slice(11))).toEqual(['12:00', '13:00', '14:00']);
     expect(problemsOf(fixture)).toEqual([]);
-    expect(writeOnly.steps.filter((step) => step.startsWith('list'))).toEqual([]);
+    expect(writeOnly.steps.filter((step) => step.startsWith('list'))).toHaveLength(1);
   });
 
   it('show their location before the first upload', async () => {

@@ -8,7 +8,7 @@ import { type CatalogMemory, expectedFiles, rememberCatalog } from '../core/cata
 import type { Listing } from '../core/catalog/read/listing.ts';
 import { readCatalog } from '../core/catalog/read/read-catalog.ts';
 import { classifyAbsent, EMPTY_VIEW } from '../core/catalog/view.ts';
-import type { Destination } from '../core/cluster/cluster.ts';
+import { type Destination, hasCatalog } from '../core/cluster/cluster.ts';
 import type { SavedMemory } from '../core/cluster/state/saved-memories.ts';
 import { snapshotNameOf, takenAt, timeOfFile } from '../core/snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../core/snapshot/stored-snapshot.ts';
@@ -147,8 +147,7 @@ function findLostCatalog(
       advice,
     });
   }
-  // The daemon stores no catalog with these settings.
-  if (destination.staticName !== undefined || destination.isWriteOnly) return undefined;
+  if (!hasCatalog(destination)) return undefined;
   if (remembered.length === 0 && !provesCatalog(destination, listing, now)) return undefined;
   const advice = `if the snapshots were copied here, compare them with their source. Otherwise, ${LIST_ADVICE}`;
   return toGap('no catalog', 'there is no catalog', { subject, advice });

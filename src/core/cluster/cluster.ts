@@ -85,8 +85,25 @@ export interface DestinationListing extends ListedView {
   readonly listed_at: Time;
 }
 
-/** `write-only` means that the destination has that setting, and has accepted this node's credentials. */
-export type ListingResult = DestinationListing | SnapshotError | 'write-only';
+/** Takes the place of a listing at a write-only destination that has accepted this node's credentials. */
+export interface LoginTest {
+  readonly login_tested_at: Time;
+}
+
+export type ListingResult = DestinationListing | LoginTest | SnapshotError;
+
+/** Whether this process expects to list a destination. A watcher is useless otherwise, so it ignores `write_only`. */
+export function canList({ vault }: Cluster, { isWriteOnly }: Destination): boolean {
+  return !isWriteOnly || vault === undefined;
+}
+
+/**
+ * Whether the daemon keeps a catalog at a destination, and deletes old snapshots there. With a static name, each
+ * snapshot replaces the previous one instead. With `write_only`, the daemon can do neither.
+ */
+export function hasCatalog({ staticName, isWriteOnly }: Destination): boolean {
+  return staticName === undefined && !isWriteOnly;
+}
 
 export function locationsOf({ destinations }: Cluster): Locations {
   return Object.fromEntries(destinations.map(({ storage, location }) => [storage.name, location]));

@@ -20,7 +20,7 @@ import { ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
 import { type AcceptedItems, type AcceptRequest, planAcceptance } from '../catalog/accept.ts';
 import { type CommitContext, commit } from '../catalog/commit.ts';
 import { differsFromManifest } from '../snapshot/stored-snapshot.ts';
-import { type Cluster, locationsOf } from './cluster.ts';
+import { type Cluster, canList, locationsOf } from './cluster.ts';
 import { withDueTimes } from './due.ts';
 import { type Job, logIfBug, nextRun, type Task } from './jobs/job.ts';
 import {
@@ -135,10 +135,10 @@ export class Loop {
         advice: 'run this again in a minute',
       });
 
-    const isWatcher = cluster.vault === undefined;
     // The daemon reports nothing about the contents of a write-only destination, so there is nothing to
     // accept.
-    if (destination.isWriteOnly && !isWatcher) return { items: [], digest: '' };
+    if (!canList(cluster, destination)) return { items: [], digest: '' };
+    const isWatcher = cluster.vault === undefined;
     const context: CommitContext = {
       clock: cluster.clock,
       log: cluster.log,

@@ -85,11 +85,7 @@ export class Storage {
     if (!Number.isNaN(skewMs)) this.skewMs = skewMs;
   }
 
-  /** Creates the driver without sending a request. Until then, `locate` only knows the destination's name. */
-  async open(signal: AbortSignal): Promise<void> {
-    await this.#call('', signal, async () => undefined);
-  }
-
+  /** Until the first request has created the driver, this only knows the destination's name. */
   locate(key: ObjectKey | KeyPrefix): string {
     return this.#driver?.locate(key) ?? `${this.name}: ${key}`;
   }

@@ -13,7 +13,7 @@ import { planUpdate, type Update } from '../../catalog/retention/plan.ts';
 import type { ListedView } from '../../catalog/view.ts';
 import { findRestores } from '../../snapshot/stored-snapshot.ts';
 import type { Storage } from '../../storage/storage.ts';
-import type { Cluster, Destination } from '../cluster.ts';
+import { type Cluster, type Destination, hasCatalog } from '../cluster.ts';
 import { type ClusterState, latestOf, viewOf } from '../state/cluster-state.ts';
 import { withMemory } from '../state/record.ts';
 import { forEachDestination, type Job, type Task } from './job.ts';
@@ -37,9 +37,7 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
       const { state, signal } = task;
       await forEachDestination(cluster, task, async (destination, destinationState) => {
         const { name, due_at, listed_at, needs_reclaim, latest_upload } = destinationState;
-        // With a static name (`s3_static_snapshot_name`), each snapshot replaces the previous one, so there
-        // is nothing to delete. With `write_only`, the daemon deletes nothing either.
-        if (destination.staticName !== undefined || destination.isWriteOnly) return;
+        if (!hasCatalog(destination)) return;
         // Retention needs a listing of the destination. If the first listing is still in progress, wait for
         // it, because with `--once` there is no later run. A failed listing is reported anyway.
         if (!listed_at && !(await cluster.listings.get(name))) return;

@@ -5,7 +5,7 @@
 //   public. The types are derived from the schemas that validate the state file, so a field that you add
 //   survives a restart.
 // - `refresh-state.ts` asks Vault and the destinations for news, and `record.ts` has the functions that
-//   record each fact.
+//   record each fact. `write-only.ts` has what a refresh does in place of a listing with `write_only`.
 // - `live-state.ts` holds the current state while jobs and a refresh change it at the same time.
 // - `state-file.ts` saves the state for the next process, through the JSON file in `saved-file.ts`.
 

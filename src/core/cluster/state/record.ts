@@ -150,26 +150,6 @@ function lastCheckedAt({ listed_at, last }: DestinationState): Time | undefined 
 }
 
 /**
- * Forgets the results of the listings from before `write_only` was set, because no later listing would end
- * their problems. Only the uploads of this node are known at such a destination.
- */
-export function withoutListing(destination: DestinationState): DestinationState {
-  const { listed_at, has_more, failure, read_failure, catalog, catalog_version, unstored, ...rest } =
-    destination;
-  const snapshots = rest.snapshots.filter(
-    ({ is_own_upload, state }) => is_own_upload && state === 'verified',
-  );
-  return {
-    ...rest,
-    is_outdated: false,
-    snapshots,
-    missing: [],
-    missing_since: undefined,
-    moved_from: undefined,
-  };
-}
-
-/**
  * Returns the listed snapshots, plus the snapshots that this node stored while the listing was in progress.
  * The listing might have missed those uploads or their manifests.
  */

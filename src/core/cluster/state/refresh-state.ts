@@ -1,6 +1,6 @@
 import { bestEffort, unlessAborted, withTimeout } from '../../../base/async/timeout.ts';
 import type { Log } from '../../../base/log.ts';
-import { DAY_MS, MINUTE_MS } from '../../../base/units.ts';
+import { MINUTE_MS } from '../../../base/units.ts';
 import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../../errors.ts';
 import { readView } from '../../catalog/read/read-view.ts';
 import { EMPTY_VIEW } from '../../catalog/view.ts';
@@ -8,7 +8,13 @@ import { suggestWriteOnly } from '../../storage/errors.ts';
 import { locateFolder } from '../../storage/snapshots/folder.ts';
 import { unreachableError } from '../../vault/errors.ts';
 import { askLeader, repeatAnnouncement, showAlive } from '../canary.ts';
-import type { Cluster, Destination, ListingResult } from '../cluster.ts';
+import {
+  type Cluster,
+  canList,
+  type Destination,
+  type DestinationListing,
+  type ListingResult,
+} from '../cluster.ts';
 import { tickAfter, withDueTimes } from '../due.ts';
 import { logIfBug } from '../jobs/job.ts';
 import { logSkippedRun } from '../jobs/run-log.ts';
@@ -25,7 +31,8 @@ import {
   type VaultState,
   viewOf,
 } from './cluster-state.ts';
-import { applyListing, withoutFutureTimes, withoutListing } from './record.ts';
+import { applyListing, withoutFutureTimes } from './record.ts';
+import { testLoginIfDue, withoutListing } from './write-only.ts';
 
 /**
  * Destinations are listed at least this often, because operators delete, repair and copy snapshots, and want
@@ -34,8 +41,6 @@ import { applyListing, withoutFutureTimes, withoutListing } from './record.ts';
 const MAX_LISTING_AGE_MS = 15 * MINUTE_MS;
 /** A standby lists shared destinations more often, because nothing else tests its credentials. */
 const MAX_STANDBY_LISTING_AGE_MS = 5 * MINUTE_MS;
-/** Long, because each test of write-only credentials is a denied request in the destination's audit log. */
-const LOGIN_TEST_INTERVAL_MS = DAY_MS;
 /** Short, because a snapshot that is due waits for the refresh. */
 const CREDENTIALS_TIMEOUT_MS = 5_000;
 
@@ -204,23 +209,25 @@ async function refreshDestination(
   const now = cluster.clock.now();
   if (existing && isListingFresh(existing, state, now)) return existing;
   const nowTime = now.toISOString();
-  const testsLogin = isLoginTestDue(existing, now);
-  const listing = await waitForListing(cluster, destination, state, { testsLogin }, signal);
+  const isListable = canList(cluster, destination);
+  const start = isListable
+    ? () => list(cluster, destination, state, signal)
+    : () => testLoginIfDue(destination, existing, now, signal);
+  const listing = await waitForListing(cluster, name, start, signal);
   const previous: DestinationState = {
     ...(existing ?? { ...EMPTY_VIEW, since: nowTime, due_at: nowTime, overdue_at: nowTime }),
     name,
     kind: definition.kind,
     ...trackRetain(existing, destination.retain, nowTime),
     location: locateFolder(destination),
-    is_per_node: (definition.isLocal || destination.isWriteOnly === true) && state.role !== 'watcher',
+    is_per_node: !isListable || (definition.isLocal === true && state.role !== 'watcher'),
   };
   if (listing === undefined) return previous;
-  if (listing === 'write-only')
-    return { ...withoutListing(previous), ...(testsLogin && { login_tested_at: nowTime }) };
   if (listing instanceof SnapshotError) {
     const error = state.role === 'watcher' ? listing : suggestWriteOnly(listing);
     return applyListingError(previous, error, cluster.log, now);
   }
+  if ('login_tested_at' in listing) return { ...withoutListing(previous), ...listing };
   return applyListing(previous, listing, destination, state.role, cluster.clock.now());
 }
 
@@ -259,51 +266,37 @@ function isListingFresh(
   return !isDue && !isOld;
 }
 
-/**
- * Lists a destination. Returns undefined if that takes too long, so that the other destinations need not
- * wait. The listing then continues in the background, and a later refresh gets its result.
- */
-async function waitForListing(
-  cluster: Cluster,
+async function list(
+  { listingRange, id, clock }: Cluster,
   destination: Destination,
   state: ClusterState,
-  { testsLogin }: { readonly testsLogin: boolean },
+  signal: AbortSignal,
+): Promise<DestinationListing> {
+  const now = clock.now();
+  const previous = viewOf(state, destination.storage.name);
+  const context = { ...listingRange, previous, clusterId: id ?? state.vault.id, now };
+  return { ...(await readView(destination, context, signal)), listed_at: now.toISOString() };
+}
+
+/**
+ * Starts a listing, unless one is in progress. Returns undefined if it takes too long, so that the other
+ * destinations need not wait. It then continues in the background, and a later refresh gets its result.
+ */
+async function waitForListing(
+  { listings, waitTimeoutMs }: Cluster,
+  name: string,
+  start: () => Promise<ListingResult>,
   signal: AbortSignal,
 ): Promise<ListingResult | undefined> {
-  const { listings, listingRange, id = state.vault.id, clock } = cluster;
-  const { name } = destination.storage;
-  const list = async (): Promise<ListingResult> => {
-    // A watcher is useless without a listing, so it ignores `write_only`.
-    if (destination.isWriteOnly && state.role !== 'watcher') {
-      if (testsLogin) await ignoreCodes(testLogin(destination, signal), 'storage_denied');
-      else await destination.storage.open(signal);
-      return 'write-only';
-    }
-    const now = clock.now();
-    const context = { ...listingRange, previous: viewOf(state, name), clusterId: id, now };
-    return { ...(await readView(destination, context, signal)), listed_at: now.toISOString() };
-  };
   const earlierListing = listings.get(name);
-  const listing = earlierListing ?? list().catch(toSnapshotError);
+  const listing = earlierListing ?? start().catch(toSnapshotError);
   listings.set(name, listing);
   const timeoutError = () => new SnapshotError('run_timeout', 'the listing is not finished yet');
   const wait = (waitSignal: AbortSignal) => unlessAborted(listing, waitSignal);
   // Only the refresh that starts a listing waits for it. Later refreshes just check whether the listing has
   // ended.
-  const waitMs = earlierListing ? 0 : cluster.waitTimeoutMs;
+  const waitMs = earlierListing ? 0 : waitTimeoutMs;
   const result = await ignoreCodes(withTimeout(signal, waitMs, timeoutError, wait), 'run_timeout');
   if (result) listings.delete(name);
   return result;
-}
-
-/** Every node tests write-only credentials after its start and a reload, daily, and as long as they fail. */
-function isLoginTestDue(destination: DestinationState | undefined, now: Date): boolean {
-  const { login_tested_at, failure } = destination ?? {};
-  if (!login_tested_at || failure) return true;
-  return now.getTime() - Date.parse(login_tested_at) >= LOGIN_TEST_INTERVAL_MS;
-}
-
-/** Begins a listing, because even its denial shows that the destination has accepted the credentials. */
-async function testLogin({ storage, prefix }: Destination, signal: AbortSignal): Promise<void> {
-  for await (const _ of storage.list(prefix, signal)) return;
 }

@@ -9,7 +9,7 @@ import { cleanupJob } from '../core/cluster/jobs/cleanup-job.ts';
 import { JOB_NAMES, type Job } from '../core/cluster/jobs/job.ts';
 import { retentionJob } from '../core/cluster/jobs/retention-job.ts';
 import { type RunResult, snapshotJob } from '../core/cluster/jobs/snapshot-job.ts';
-import { changeVerificationJob, verificationJob } from '../core/cluster/jobs/verification-job.ts';
+import { changeVerificationJob, verificationJob, watcherJob } from '../core/cluster/jobs/verification-job.ts';
 import { Loop, type LoopSetup, type RefreshListener, type StopSignals } from '../core/cluster/loop.ts';
 import type { StateDirectory } from '../core/cluster/state/ownership.ts';
 import type { KeepRequest, Manifest } from '../core/snapshot/manifest.ts';
@@ -124,7 +124,7 @@ export class ClusterRunner {
       isWatcher,
     });
     const { cluster } = opened;
-    if (isWatcher) return { ...opened, configuration, jobs: [changeVerificationJob(cluster, reads)] };
+    if (isWatcher) return { ...opened, configuration, jobs: [watcherJob(cluster, reads)] };
     const snapshots = snapshotJob(cluster);
     const jobs: Job[] = [
       snapshots,

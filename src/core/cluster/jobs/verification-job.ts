@@ -1,5 +1,5 @@
-// Reads stored snapshots again in full, to find damage before someone needs them for a restore. One job does
-// that on a schedule. A second job does it as soon as a snapshot has changed.
+// Reads stored snapshots again in full, to find damage before someone needs them for a restore. The leader does
+// that on a schedule, and as soon as a snapshot has changed. A watcher also does it for each new snapshot.
 
 import type { Semaphore } from '../../../base/async/parallel.ts';
 import { joinKey } from '../../../base/object-key.ts';
@@ -46,7 +46,7 @@ export function verificationJob(
     runsOn: 'leader',
     async run(task) {
       const { state, signal } = task;
-      const verify = createVerifier(cluster, reads, signal);
+      const verify = createVerifier(cluster, { reads, isMarked: true }, signal);
       await forEachDestination(cluster, task, async (destination, destinationState) => {
         const { last, snapshots } = destinationState;
         if (destination.isWriteOnly) return;
@@ -95,30 +95,50 @@ function chooseSample(
   return older.filter((snapshot) => snapshot === formerLatest || sample.includes(snapshot));
 }
 
-/**
- * Verifies each snapshot that was overwritten since it was last checked. On a watcher, it also verifies each
- * new snapshot.
- */
+/** Verifies each snapshot that was overwritten since it was last checked. */
 export function changeVerificationJob(cluster: Cluster, reads: Semaphore): Job {
-  const isWatcher = cluster.vault === undefined;
-  const selectNew = ({ last, snapshots, verifications }: DestinationState) =>
-    snapshots.filter((snapshot) => {
-      const isNew = isRewritten(snapshot) || (isWatcher && snapshot.name === last?.name);
-      const { sum, tried_at } = verifications?.[snapshot.name] ?? {};
-      return isNew && (tried_at !== snapshot.stored_at || sum !== snapshot.sum);
+  return {
+    name: 'changes',
+    runsOn: 'leader',
+    ...verifyEachOnce(cluster, { reads, isMarked: true }, isRewritten),
+  };
+}
+
+/**
+ * The only job of a watcher. It verifies each new or overwritten snapshot. It stores no markers, because a watcher
+ * only reads.
+ */
+export function watcherJob(cluster: Cluster, reads: Semaphore): Job {
+  const isLatestOrRewritten = (snapshot: StoredSnapshot, { last }: DestinationState) =>
+    snapshot.name === last?.name || isRewritten(snapshot);
+  return {
+    name: 'verification',
+    runsOn: 'every node',
+    ...verifyEachOnce(cluster, { reads, isMarked: false }, isLatestOrRewritten),
+  };
+}
+
+/** Returns the trigger and the work of a job that verifies each selected snapshot once, until it changes. */
+function verifyEachOnce(
+  cluster: Cluster,
+  options: VerifierOptions,
+  isSelected: (snapshot: StoredSnapshot, destination: DestinationState) => boolean,
+): Pick<Job, 'trigger' | 'run'> {
+  const selectNew = (destination: DestinationState) =>
+    destination.snapshots.filter((snapshot) => {
+      const { sum, tried_at } = destination.verifications?.[snapshot.name] ?? {};
+      return isSelected(snapshot, destination) && (tried_at !== snapshot.stored_at || sum !== snapshot.sum);
     });
   return {
-    name: isWatcher ? 'verification' : 'changes',
     trigger: {
       dueAt(state, job) {
         const isDue = selectNew(state).length > 0 || needsRetry(state, job);
         return isDue ? state.listed_at : undefined;
       },
     },
-    runsOn: isWatcher ? 'every node' : 'leader',
     async run(task) {
       const { signal } = task;
-      const verify = createVerifier(cluster, reads, signal);
+      const verify = createVerifier(cluster, options, signal);
       await forEachDestination(cluster, task, async (destination, state) => {
         const verifyHere = skippingArchived(cluster, task, destination, verify);
         await readEach(selectNew(state), signal, async (snapshot) => {
@@ -187,13 +207,17 @@ async function readEach(
   if (failure) throw failure;
 }
 
+interface VerifierOptions extends Pick<VerifyOptions, 'isMarked'> {
+  readonly reads: Semaphore;
+}
+
 /** The jobs only read snapshots that were listed with a manifest. */
-function createVerifier(cluster: Cluster, reads: Semaphore, signal: AbortSignal) {
+function createVerifier(cluster: Cluster, { reads, isMarked }: VerifierOptions, signal: AbortSignal) {
   const { progress = NO_PROGRESS } = cluster;
   return (destination: Destination, name: string) =>
     reads.run(signal, () =>
       progress.track(`${destination.storage.name}: verifying ${name}`, (onProgress) =>
-        verifyStored(cluster, destination, name, signal, { onProgress, hadManifest: true }),
+        verifyStored(cluster, destination, name, signal, { onProgress, isMarked, hadManifest: true }),
       ),
     );
 }
@@ -211,7 +235,7 @@ const STATIC_DAMAGE_ADVICE = advise`do not restore it. Run ${cli('snapshot')} on
 
 export interface VerifyOptions extends Pick<VerifySnapshotOptions, 'onBytes' | 'onProgress' | 'onRecord'> {
   /** Whether to store the result in a marker file at the destination, where other hosts see it. */
-  readonly isMarked?: boolean;
+  readonly isMarked: boolean;
   /** Whether a catalog or a listing shows that the snapshot had a manifest. */
   readonly hadManifest: boolean;
 }
@@ -231,9 +255,8 @@ export async function verifyStored(
   signal: AbortSignal,
   options: VerifyOptions,
 ) {
-  const { identity, vault } = cluster;
-  // By default, a watcher stores no marker, because it only reads.
-  const { isMarked = vault !== undefined, hadManifest, ...hooks } = options;
+  const { identity } = cluster;
+  const { isMarked, hadManifest, ...hooks } = options;
   const { storage, prefix, staticName } = destination;
   const log = cluster.log.child({ destination: storage.name });
   const { manifest } = await readManifest(destination, name, signal).catch((error: unknown) => {

@@ -13,6 +13,7 @@ import { snapshotJob } from '../../../../../src/core/cluster/jobs/snapshot-job.t
 import {
   changeVerificationJob,
   verificationJob,
+  watcherJob,
 } from '../../../../../src/core/cluster/jobs/verification-job.ts';
 import { processesOf } from '../../../../../src/core/snapshot/leftover.ts';
 import { SpoolDirectory } from '../../../../../src/core/snapshot/spool.ts';
@@ -308,7 +309,7 @@ describe('a watcher', () => {
       leader,
       fixture,
       aws: storages[0]!,
-      ...startLoop(fixture, [changeVerificationJob(fixture.cluster, new Semaphore(1))]),
+      ...startLoop(fixture, [watcherJob(fixture.cluster, new Semaphore(1))]),
     };
   }
 
@@ -322,7 +323,7 @@ describe('a watcher', () => {
     clock.pass(HOUR_MS);
     await runFor(leader, MINUTE_MS);
     const stepCountBefore = aws.steps.length;
-    const restarted = startLoop(fixture, [changeVerificationJob(fixture.cluster, new Semaphore(1))]);
+    const restarted = startLoop(fixture, [watcherJob(fixture.cluster, new Semaphore(1))]);
     await clock.advance(30 * MINUTE_MS);
     await restarted.stop();
     expect(verifiedSnapshots(fixture)).toEqual(['aws 12:00', 'aws 13:31']);
@@ -342,7 +343,7 @@ describe('a watcher', () => {
       yield* read(key, signal);
     };
 
-    const { loop, stop } = startLoop(fixture, [changeVerificationJob(fixture.cluster, new Semaphore(2))]);
+    const { loop, stop } = startLoop(fixture, [watcherJob(fixture.cluster, new Semaphore(2))]);
     await untilTrue(() => loop.state.jobs.verification?.last_success?.aws);
     await clock.untilAsleep();
     clock.finish(MINUTE_MS);
@@ -363,7 +364,7 @@ describe('a watcher', () => {
 
     const cluster = { ...fixture.cluster, destinations: [destinationOf(aws)] };
     const store = { load: async () => fixture.state, save: async () => undefined };
-    const job = changeVerificationJob(cluster, new Semaphore(1));
+    const job = watcherJob(cluster, new Semaphore(1));
     await loop.reconfigure({ cluster, store, jobs: [job] });
     await until('the second verification', async () => (loop.state.jobs.verification?.total ?? 0) > 1);
     await loop.waitForRefresh();
@@ -430,7 +431,8 @@ describe('a snapshot that was replaced', () => {
     await checkNow(node);
     expect(node.state.destinations[0]?.snapshots.map(isRewritten)).toEqual([false, true]);
 
-    const { stop } = startLoop(node, [changeVerificationJob(cluster, new Semaphore(1))]);
+    const createJob = isWatcher ? watcherJob : changeVerificationJob;
+    const { stop } = startLoop(node, [createJob(cluster, new Semaphore(1))]);
     await clock.advance(MINUTE_MS);
     await stop();
     expect(statesIn(node)).toEqual(['damaged', 'verified']);

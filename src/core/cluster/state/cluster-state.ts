@@ -74,16 +74,12 @@ const LastSnapshotSchema = v.object({
 });
 export type LastSnapshot = Parsed<typeof LastSnapshotSchema>;
 
-const DestinationStateSchema = v.object({
-  ...ViewSchema.entries,
+/** Which destination this is. A refresh takes these from the configuration, except for `since`. */
+const DestinationIdentitySchema = v.object({
   name: v.string(),
   location: v.string(),
   /** The kind of storage, such as `aws` or `local`. */
   kind: v.optional(v.string()),
-  /**
-   * Whether `snapshots` has the original versions of deleted and replaced snapshots, as in `list --deleted`.
-   */
-  includes_deleted: v.optional(v.literal(true)),
   /**
    * Whether the nodes cannot see each other's snapshots there. That is so if the destination is on this
    * host's disk, or if it has the setting `write_only`.
@@ -91,6 +87,10 @@ const DestinationStateSchema = v.object({
   is_per_node: v.boolean(),
   /** When this installation first saw the destination. */
   since: DateString,
+});
+
+/** How the last listing went, and what it found besides the view. `refresh-state.ts` keeps these up to date. */
+const ListingStateSchema = v.object({
   /** When the last successful listing began. */
   listed_at: v.optional(DateString),
   /**
@@ -98,36 +98,25 @@ const DestinationStateSchema = v.object({
    * listing.
    */
   is_outdated: v.optional(v.boolean()),
-  /** When this process last tested the credentials of a destination with `write_only`. */
-  login_tested_at: v.optional(DateString),
-  /** Since when this process has been able to list the destination without interruption. */
-  reachable_since: v.optional(DateString),
-  /** When this node last noticed a change of its own `retain`. */
-  retain_changed_at: v.optional(DateString),
-  /** Since when another node has used a lower `retain`. See `../lower-retain.ts`. */
-  lower_retain_since: v.optional(DateString),
-  /** Whether the listing stopped early, so that there are older snapshots than those in `snapshots`. */
-  has_more: v.optional(v.boolean()),
-  /** The latest good snapshot, from which the schedule continues. */
-  last: v.optional(LastSnapshotSchema),
-  /** The name of the snapshot that this node has stored last. If a clock was wrong, others can have a later time. */
-  latest_upload: v.optional(v.string()),
-  /** No snapshot is due before this time, so that a changed schedule does not apply to the past. */
-  scheduled_from: v.optional(DateString),
-  /** When the next snapshot is due. */
-  due_at: DateString,
-  /** When the next snapshot becomes overdue. */
-  overdue_at: DateString,
-  /** When this node last stored a snapshot while the latest one was damaged or missing. */
-  replaced_at: v.optional(DateString),
-  /**
-   * The destination's former location, if the configuration has changed its bucket or path. Snapshots that
-   * are missing at the new location might still be there.
-   */
-  moved_from: v.optional(v.string()),
-  last_drill: v.optional(LastDrillSchema),
+  /** Why the destination cannot be listed. */
+  failure: v.optional(FailureSchema),
   /** Why the catalog or the manifests cannot be read, although the destination can be listed. */
   read_failure: v.optional(FailureSchema),
+  /** Since when this process has been able to list the destination without interruption. */
+  reachable_since: v.optional(DateString),
+  /** Whether the listing stopped early, so that there are older snapshots than those in `snapshots`. */
+  has_more: v.optional(v.boolean()),
+  /**
+   * Whether `snapshots` has the original versions of deleted and replaced snapshots, as in `list --deleted`.
+   */
+  includes_deleted: v.optional(v.literal(true)),
+  last_drill: v.optional(LastDrillSchema),
+  /** When this process last tested the credentials of a destination with `write_only`. */
+  login_tested_at: v.optional(DateString),
+});
+
+/** What the alert about missing files needs to know besides their names, which are in the view. */
+const LossStateSchema = v.object({
   /**
    * When a listing first found that a file is missing. The field is removed once no file is missing any more.
    */
@@ -135,17 +124,68 @@ const DestinationStateSchema = v.object({
   /** The last known time before the most recent loss of a snapshot. */
   last_loss_after: v.optional(DateString),
   /**
+   * The destination's former location, if the configuration has changed its bucket or path. Snapshots that
+   * are missing at the new location might still be there.
+   */
+  moved_from: v.optional(v.string()),
+});
+
+/** When snapshots are due. `../due.ts` computes the last two fields from the others. */
+const ScheduleStateSchema = v.object({
+  /** The latest good snapshot, from which the schedule continues. */
+  last: v.optional(LastSnapshotSchema),
+  /** When this node last stored a snapshot while the latest one was damaged or missing. */
+  replaced_at: v.optional(DateString),
+  /** No snapshot is due before this time, so that a changed schedule does not apply to the past. */
+  scheduled_from: v.optional(DateString),
+  /** When the next snapshot is due. */
+  due_at: DateString,
+  /** When the next snapshot becomes overdue. */
+  overdue_at: DateString,
+});
+
+/** What the job `snapshot` records about its latest upload. */
+const UploadStateSchema = v.object({
+  /** The name of the snapshot that this node has stored last. If a clock was wrong, others can have a later time. */
+  latest_upload: v.optional(v.string()),
+  /** Why the alias might not be a copy of the latest snapshot that this node has stored. */
+  alias_failure: v.optional(FailureSchema),
+  /** Which object lock or encryption key is missing from the latest snapshot that this node has stored. */
+  protection_failure: v.optional(FailureSchema),
+});
+
+/** What retention has to remember besides the catalog. */
+const RetentionStateSchema = v.object({
+  /** Whether this node has deleted snapshots, but has not succeeded in freeing their space yet. */
+  needs_reclaim: v.optional(v.boolean()),
+  /** When this node last noticed a change of its own `retain`. */
+  retain_changed_at: v.optional(DateString),
+  /** Since when another node has used a lower `retain`. See `../lower-retain.ts`. */
+  lower_retain_since: v.optional(DateString),
+});
+
+/** What the jobs that verify record besides their results, which are in the view. */
+const VerificationStateSchema = v.object({
+  /**
    * Whether the last verification skipped a snapshot at this destination, because the snapshot is in an
    * archive tier.
    */
   skipped_archived: v.optional(v.boolean()),
-  /** Whether this node has deleted snapshots, but has not succeeded in freeing their space yet. */
-  needs_reclaim: v.optional(v.boolean()),
-  alias_failure: v.optional(FailureSchema),
-  /** Which object lock or encryption key is missing from the latest snapshot that this node has stored. */
-  protection_failure: v.optional(FailureSchema),
-  /** Why the destination cannot be listed. */
-  failure: v.optional(FailureSchema),
+});
+
+/**
+ * What a node knows about one destination. The *view* has its snapshots and its catalog, and each of the other
+ * groups belongs to one job or feature. The groups are not nested, because the state file has this shape.
+ */
+const DestinationStateSchema = v.object({
+  ...DestinationIdentitySchema.entries,
+  ...ViewSchema.entries,
+  ...ListingStateSchema.entries,
+  ...LossStateSchema.entries,
+  ...ScheduleStateSchema.entries,
+  ...UploadStateSchema.entries,
+  ...RetentionStateSchema.entries,
+  ...VerificationStateSchema.entries,
 });
 export type DestinationState = Parsed<typeof DestinationStateSchema>;
 

@@ -1,7 +1,10 @@
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { HOUR_MS } from '../../../../../src/base/units.ts';
 import { SavedFile } from '../../../../../src/core/cluster/state/saved-file.ts';
 import { openStateFile } from '../../../../../src/core/cluster/state/state-file.ts';
+import { findProblems } from '../../../../../src/monitoring/problems/problems.ts';
 import { MemoryStorage } from '../../../../support/fakes/memory-storage.ts';
 import {
   checkNow,
@@ -20,4 +23,35 @@ it('loads a state of version 2.2.0, and forgets its failed job "retain_check"', 
   await file.save({ ...(await checkNow(fixture)), jobs: { retain_check, cleanup: exampleJob({}) } });
 
   expect(Object.keys((await file.load()).jobs)).toEqual(['cleanup']);
+});
+
+// The code of version 2.3.0 has written this file, after a snapshot was deleted at `aws`, and the write-only
+// credentials for `gcp` were revoked. Never write it again with newer code.
+it('loads a state file of version 2.3.0, and still reports its problems', async () => {
+  const { cluster, clock, log } = await createClusterFixture([
+    destinationOf(new MemoryStorage({ name: 'aws' })),
+    destinationOf(new MemoryStorage({ name: 'gcp' }), { isWriteOnly: true }),
+  ]);
+  clock.pass(2.5 * HOUR_MS);
+  const path = join(import.meta.dirname, 'state-2.3.0.json');
+  const owner = { host: 'vault-0', pid: 1, startedMs: 0 };
+
+  const state = await openStateFile(
+    cluster,
+    '',
+    new SavedFile({ path: async () => path, owner, log }),
+  ).load();
+
+  const saved = JSON.parse(await readFile(path, 'utf8')).state;
+  // Version 2.3.0 writes these two fields, but does not load them either.
+  for (const { last } of saved.destinations) {
+    delete last.state;
+    delete last.stored_at;
+  }
+  expect(state).toMatchObject(saved);
+  const problems = findProblems({ ...state, at: clock.now().toISOString(), role: 'leader' }, clock.now());
+  expect(problems.map(({ destination, topic }) => `${destination}: ${topic}`)).toEqual([
+    'aws: missing',
+    'gcp: snapshots',
+  ]);
 });

@@ -51,7 +51,7 @@ it('loads a state file of version 2.3.0, and still reports its problems', async 
   expect(state).toMatchObject(saved);
   const problems = findProblems({ ...state, at: clock.now().toISOString(), role: 'leader' }, clock.now());
   expect(problems.map(({ destination, topic }) => `${destination}: ${topic}`)).toEqual([
-    'aws: missing',
     'gcp: snapshots',
+    'aws: missing',
   ]);
 });

@@ -36,13 +36,13 @@ groups:
           runbook_url: docs/troubleshooting.md
       - alert: VaultSnapshotsStopped
         expr: >-
-          sum by (cluster) (vault_snapshotd_leader) == 0
+          sum by (cluster) (vault_snapshotd_leader) == 0 unless on (cluster) vault_snapshotd_standing_in == 1
         for: 10m
         labels:
           severity: critical
         annotations:
           summary: 'No daemon is taking Vault snapshots of {{ $labels.cluster }}'
-          description: 'No daemon of cluster {{ $labels.cluster }} is running on the leader. Vault is sealed or has no leader, or the leader''s daemon has stopped.'
+          description: 'No daemon of cluster {{ $labels.cluster }} is running on the leader, and no standby stands in. Vault is sealed or has no leader, or the leader''s daemon has stopped.'
           runbook_url: docs/troubleshooting.md#no-daemon-is-running
       - alert: VaultSnapshotDrillOverdue
         expr: >-
@@ -61,7 +61,7 @@ groups:
           severity: warning
         annotations:
           summary: 'A vault-snapshotd daemon of {{ $labels.cluster }} has stopped reporting'
-          description: 'Fewer daemons of cluster {{ $labels.cluster }} are reporting than in the past day: {{ $value }}. If the missing node becomes the leader, no daemon takes snapshots.'
+          description: 'Fewer daemons of cluster {{ $labels.cluster }} are reporting than in the past day: {{ $value }}. If the missing node is or becomes the leader, snapshots stop unless a standby can stand in.'
           runbook_url: docs/troubleshooting.md#no-daemon-is-running
       # A daemon that is still running, but no longer has this cluster in its configuration, does not count.
       - alert: VaultSnapshotdAllDown

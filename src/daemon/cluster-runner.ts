@@ -76,7 +76,8 @@ export class ClusterRunner {
     // Retry failed jobs even if the configuration is unchanged, because the operator might have repaired the
     // cause elsewhere. An error of the snapshot can be ignored here, because its run logs it.
     this.loop.retryNow(JOB_NAMES.filter((name) => name !== 'snapshot'));
-    if (this.loop.state.jobs.snapshot?.failures) this.takeSnapshot().catch(() => undefined);
+    if (this.loop.state.role === 'standby') this.loop.retryNow(['snapshot']);
+    else if (this.loop.state.jobs.snapshot?.failures) this.takeSnapshot().catch(() => undefined);
   }
 
   /** Stops the cluster, but lets a snapshot in progress finish. */
@@ -94,10 +95,10 @@ export class ClusterRunner {
     this.#active.cluster.vault?.resetLoginBackoff();
   }
 
-  async takeSnapshot(keep?: KeepRequest, reason?: Manifest['reason']): Promise<RunResult> {
+  async takeSnapshot(keep?: KeepRequest, reason?: Manifest['reason'], { allowsStandby = false } = {}): Promise<RunResult> {
     const { snapshots } = this.#active;
     if (!snapshots) throw new SnapshotError('standby', 'a watcher does not take snapshots');
-    return await this.loop.request(snapshots, reason, keep);
+    return await this.loop.request(snapshots, reason, keep, { allowsStandby });
   }
 
   /** Runs the cluster until the process stops or the cluster is removed. */

@@ -107,17 +107,19 @@ async function takeSnapshot(
   daemon: DaemonView,
   query: URLSearchParams,
   clusterName: string | null,
+  { allowsStandby = false } = {},
 ): Promise<RunResult> {
   const reason = tryParse(ManifestSchema.entries.reason, query.get('reason'));
   const keep = { ms: Number(query.get('keep_ms')) || 0, also: query.get('keep_also')?.split(',') ?? [] };
   const runner = findRunner(daemon, clusterName);
   // Unlike `--once`, which a timer can repeat, this command also ends the backoff of a standby.
   runner.resetLoginBackoff();
-  return await runner.takeSnapshot(keep, reason);
+  return await runner.takeSnapshot(keep, reason, { allowsStandby });
 }
 
 /**
- * One request covers all clusters, because a request for each cluster could exceed the number of connections
+ * Handles the command `snapshot`, which also works on a standby. One request covers all clusters,
+ * because a request for each cluster could exceed the number of connections
  * that the control socket accepts.
  */
 async function takeSnapshots(daemon: DaemonView, query: URLSearchParams): Promise<readonly RunOfCluster[]> {
@@ -129,7 +131,7 @@ async function takeSnapshots(daemon: DaemonView, query: URLSearchParams): Promis
   }
   const keys = clusterName ? [findRunner(daemon, clusterName).configuration.key] : daemon.listKeys();
   const take = async (key: string): Promise<RunOfCluster> => {
-    const answer = await takeSnapshot(daemon, query, key).catch(toSnapshotError);
+    const answer = await takeSnapshot(daemon, query, key, { allowsStandby: true }).catch(toSnapshotError);
     // A cluster without a runner has only one problem, its invalid configuration. The answer has that already.
     return [key, answer, daemon.runners.has(key) ? await findProblemsAfterRun(daemon, key) : []];
   };

@@ -19,7 +19,7 @@ const SKIPPING = /Not running on leader node, skipping\./;
 
 const s3 = await sharedSeaweedfs();
 
-it('continues on the new leader after the old one is killed, and alerts if snapshots are missing or overdue', async () => {
+it('continues on the new leader after the old one is killed, and alerts if snapshots are missing or its daemon stops', async () => {
   const { cluster, bucket, webhook, hosts, daemons } = await createFixture();
   const daemonOf = (node: VaultNode) => daemons.get(node)!;
   const untilAlert = (node: VaultNode, topic: string) =>
@@ -49,9 +49,11 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   expect(await bucket.snapshots()).not.toContain(beforeFailover);
   expect(snapshotsOf(daemonOf(standby))).toEqual([]);
 
-  // The standbys notice that the daemon of the leader is gone.
+  // The daemon of the leader is gone, so one of the standbys stands in.
   await stopDaemon(daemonOf(leader));
-  await untilAlert(standby, 'snapshots');
+  await daemonOf(standby).until('the alert "stand_in"', async () =>
+    [firstLeader, standby].some((node) => openAlertsOf(node, webhook).includes('stand_in')),
+  );
 
   // When the leader's daemon is back, it notices that a snapshot was deleted in the meantime. The test raises
   // `retain`, because otherwise that snapshot would be due for deletion after a few seconds anyway.
@@ -59,6 +61,9 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   await bucket.delete((await bucket.snapshots()).at(-2)!);
   daemons.set(leader, hosts.get(leader)!.spawnDaemon());
   await untilAlert(leader, 'missing');
+  await daemonOf(leader).until('the stand-in to hand back', async () =>
+    [firstLeader, standby].every((node) => !openAlertsOf(node, webhook).includes('stand_in')),
+  );
 
   // The leader is killed. Either of the other nodes can win the election, and can lose the next one.
   const countOtherSnapshots = () =>

@@ -56,6 +56,7 @@ const RunResultSchema = v.object({
     }),
   ),
   errors: v.record(v.string(), FaultSchema),
+  skipped: v.exactOptional(v.array(v.string())),
 });
 
 const RunOutcomeSchema = v.union([RunResultSchema, FaultSchema]);

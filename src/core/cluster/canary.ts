@@ -108,6 +108,8 @@ export async function repeatAnnouncement(
   const last = lastSnapshot(states);
   // While a snapshot is unfinished, nothing is repeated, because its run writes the new name to Vault.
   if (!canary || !isDue || !last?.counts_as_own || isStillTrying(jobs)) return;
+  // A snapshot from this node's time as a standby is not on its disk.
+  if (last.manifest?.stands_in_for) return;
   const secret = canarySibling(canary, 'latest');
   const repeat = async (requestSignal: AbortSignal) => {
     const { name, taken_at } = last;

@@ -10,6 +10,8 @@
 // - `due.ts` decides when a snapshot is due and overdue, and `schedule-start.ts` from which snapshot it
 //   counts.
 // - `canary.ts` lets the standbys see through Vault that the leader's daemon works.
+// - `leader-daemon.ts` decides when that daemon seems to have stopped, and `stand-in.ts` lets a standby take
+//   the snapshots then.
 // - `gaps.ts` and `mounts.ts` collect details for the manifest.
 // - `lock.ts` keeps two processes on one host from doing the same work.
 
@@ -22,7 +24,8 @@ import { type CommitContext, commit } from '../catalog/commit.ts';
 import { differsFromManifest } from '../snapshot/stored-snapshot.ts';
 import { type Cluster, canList, locationsOf } from './cluster.ts';
 import { withDueTimes } from './due.ts';
-import { type Job, logIfBug, nextRun, type Task } from './jobs/job.ts';
+import { type Job, logIfBug, nextRun, type Task, type Trigger } from './jobs/job.ts';
+import { acceptsStandbys, withoutEndedStandIn } from './stand-in.ts';
 import {
   type ClusterState,
   type DestinationState,
@@ -91,6 +94,7 @@ interface RunRequest extends PromiseWithResolvers<unknown> {
   readonly waitUntilMs: number;
   readonly reason: Task['reason'];
   readonly keep?: Task['keep'];
+  readonly allowsStandby?: boolean;
 }
 
 export class Loop {
@@ -170,13 +174,14 @@ export class Loop {
   }
 
   /**
-   * Runs a job now, for all destinations, and resolves with its result. Rejects on a standby, or if the loop
-   * ends first.
+   * Runs a job now, for all destinations, and resolves with its result. Rejects if the loop ends first, and
+   * on a standby unless `allowsStandby` is set.
    */
   async request<Result>(
     { name }: Job<Result>,
     reason?: Task['reason'],
     keep?: Task['keep'],
+    { allowsStandby = false } = {},
   ): Promise<Result> {
     if (this.#hasEnded) throw stoppingError();
     const { cluster } = this.#setup;
@@ -191,7 +196,12 @@ export class Loop {
       waitUntilMs,
       reason: 'on request',
     };
-    const request = { ...earlier, reason: reason ?? earlier.reason, keep: mergeKeep(earlier.keep, keep) };
+    const request = {
+      ...earlier,
+      reason: reason ?? earlier.reason,
+      keep: mergeKeep(earlier.keep, keep),
+      allowsStandby: earlier.allowsStandby || allowsStandby,
+    };
     this.#requests.set(name, request);
 
     for (const run of this.#runsOf(name)) run.skipRetries.abort();
@@ -307,23 +317,26 @@ export class Loop {
     if (!refreshed || signal.aborted) return false;
 
     const wasRepaired = hasLessDamage(refreshed, this.state);
+    const wasElected = refreshed.role === 'leader' && this.state.leads_since === undefined;
     this.#state.finishRefresh(refreshed);
     // A job might have stored a snapshot during the refresh, so compute again when the next snapshot is due.
-    this.#state.replace(withDueTimes(this.state, setup.cluster.destinations));
+    this.#state.replace(withoutEndedStandIn(withDueTimes(this.state, setup.cluster.destinations)));
 
     // If a damaged snapshot was deleted or replaced, verify again now. Otherwise, the failed verification
     // would keep reporting the damage until its next retry.
     if (wasRepaired) this.#endBackoff('verification');
-    if (refreshed.role === 'standby') this.#forgetFailuresAsLeader(setup.jobs);
+    if (wasElected) this.#forgetFailures(setup.jobs);
+    if (refreshed.role === 'standby')
+      this.#forgetFailures(setup.jobs.filter((job) => !hasWorkOnStandby(job, this.state)));
     void setup.store.save(this.state);
     return true;
   }
 
   /**
-   * Forgets the failures of the leader's jobs, so that only new failures count if this node becomes the
-   * leader again.
+   * Forgets the failures of the leader's jobs, so that only new failures count when this node next
+   * runs them, as the leader or as a stand-in.
    */
-  #forgetFailuresAsLeader(jobs: readonly Job[]): void {
+  #forgetFailures(jobs: readonly Job[]): void {
     for (const job of jobs) {
       if (job.runsOn !== 'leader') continue;
       this.#state.updateJob(job.name, ({ failure: _, ...state }) => ({ ...state, errors: {}, pending: [] }));
@@ -342,8 +355,8 @@ export class Loop {
 
     for (const job of jobs) {
       const request = this.#requests.get(job.name);
-      if (job.runsOn === 'leader' && state.role !== 'leader') {
-        request?.reject(notLeaderError(state));
+      if (!canRun(job, request, state)) {
+        request?.reject(notLeaderError(state, request));
         this.#requests.delete(job.name);
         continue;
       }
@@ -362,9 +375,15 @@ export class Loop {
 
   #planRun(job: Job, request: RunRequest | undefined, state: ClusterState, shortestIntervalMs: number) {
     const busy = this.#busyDestinationsOf(job.name);
-    const free = state.destinations.filter(({ name }) => !busy.has(name));
+    const dueOnStandby = state.role === 'standby' ? job.dueOnStandby : undefined;
+    const usable = dueOnStandby ? state.destinations.filter(acceptsStandbys) : state.destinations;
+    const free = usable.filter(({ name }) => !busy.has(name));
     if (!request) {
-      const next = nextRun(job, { ...state, destinations: free }, shortestIntervalMs);
+      // A standby decides from all destinations, including the busy ones.
+      const trigger: Trigger = dueOnStandby
+        ? { dueAt: (destination, history) => dueOnStandby(destination, history, state) }
+        : job.trigger;
+      const next = nextRun({ ...job, trigger }, { ...state, destinations: free }, shortestIntervalMs);
       return { startAt: next.at, destinations: next.destinations };
     }
     const waitMs = busy.size > 0 ? request.waitUntilMs - this.#setup.cluster.clock.monotonicMs() : 0;
@@ -513,6 +532,17 @@ export class Loop {
   }
 }
 
+function canRun(job: Job, request: RunRequest | undefined, { role, destinations }: ClusterState): boolean {
+  if (job.runsOn === 'every node' || role === 'leader') return true;
+  if (role !== 'standby' || !job.dueOnStandby || (request && !request.allowsStandby)) return false;
+  return destinations.some(acceptsStandbys);
+}
+
+function hasWorkOnStandby(job: Job, state: ClusterState): boolean {
+  const history = state.jobs[job.name] ?? NEVER_RUN;
+  return state.destinations.some((destination) => job.dueOnStandby?.(destination, history, state));
+}
+
 function hasLessDamage(current: ClusterState, previous: ClusterState): boolean {
   const countDamaged = ({ destinations }: ClusterState) =>
     destinations.flatMap(({ snapshots }) => snapshots.filter(differsFromManifest)).length;
@@ -535,7 +565,8 @@ function stoppingError(): SnapshotError {
   return new SnapshotError('no_daemon', 'the daemon is stopping', { advice: 'run the command again' });
 }
 
-function notLeaderError({ role, reason, vault: { failure } }: ClusterState): SnapshotError {
+function notLeaderError({ role, reason, vault: { failure } }: ClusterState, request: RunRequest): SnapshotError {
   if (failure) return SnapshotError.from(failure);
-  return new SnapshotError('standby', `this node does not take the snapshots: ${reason || role}`);
+  const note = request.allowsStandby ? ', and no destination accepts snapshots from a standby' : '';
+  return new SnapshotError('standby', `this node does not take the snapshots: ${reason || role}${note}`);
 }

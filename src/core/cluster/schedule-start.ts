@@ -64,7 +64,7 @@ export function findLast(
   const latest = snapshots.find((snapshot) => countsAsLast(snapshot) && !isInFuture(snapshot, now));
   if (!latest) return undefined;
   // If it is still the same snapshot, keep the existing record, whose time of upload is more precise.
-  if (latest.taken_at === last?.taken_at) return last;
+  if (latest.taken_at === last?.taken_at && latest.name === last.name) return last;
 
   const { taken_at, stored_at } = latest;
   // The schedule usually continues from the time of the upload, with three exceptions. First, a snapshot that

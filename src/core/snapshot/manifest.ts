@@ -123,6 +123,8 @@ export const ManifestSchema = v.object({
   gaps: truncatedList(v.object({ from: Timestamp, to: Timestamp }), MAX_GAPS),
   /** The host that took the snapshot. */
   node: HostName,
+  /** The leader's URL, if a standby has fetched the snapshot from there. Such a snapshot has no canary. */
+  stands_in_for: v.optional(Id),
   ...ClusterFactsSchema.entries,
   /**
    * Snapshots with the same fingerprint need the same unseal keys. The fingerprint is a hash of the encrypted
@@ -183,7 +185,7 @@ export type StoredFile = Pick<Manifest, 'name' | 'recipients' | 'stored_bytes' |
 /** The fields that only the run that took the snapshot knows. */
 type RunFields = StoredFile &
   Pick<Manifest, 'reason' | 'taken_at' | 'node'> &
-  Partial<Pick<Manifest, 'canary' | 'notes' | 'gaps' | 'keep'>>;
+  Partial<Pick<Manifest, 'canary' | 'notes' | 'gaps' | 'keep' | 'stands_in_for'>>;
 
 /**
  * Returns the fields that can be read from the archive itself. The seal's fields are left out if the server

@@ -197,6 +197,11 @@ export function isSafetySnapshot({ manifest }: StoredSnapshot): boolean {
   return manifest?.reason === 'before a restore';
 }
 
+/** Whether a standby has taken the snapshot on its schedule, in place of the leader's daemon. */
+export function isStandInSnapshot({ manifest }: StoredSnapshot): boolean {
+  return manifest?.stands_in_for !== undefined && manifest.reason === 'schedule';
+}
+
 /** Returns the snapshots with which `restore` has recorded that it succeeded, latest first. */
 export function findRestores(
   listings: readonly { readonly snapshots: readonly StoredSnapshot[] }[],

@@ -6,6 +6,7 @@
 //   failures.
 // - `auth/` logs in, and keeps the token valid.
 // - `leader.ts` finds the leader, and `cluster-facts.ts` reads the properties of the cluster.
+//   `reach-leader.ts` connects a standby to the leader.
 // - `snapshot.ts` downloads a snapshot. `mount-reader.ts` lists the secrets engines for its manifest.
 // - `canary.ts` writes and reads the *canary*, a KV secret that proves after a restore which snapshot is
 //   live. `kv-access.ts` finds its secrets engine.
@@ -38,6 +39,7 @@ import {
   thisHost,
 } from './leader.ts';
 import { MountReader } from './mount-reader.ts';
+import { reachLeader } from './reach-leader.ts';
 import { readSnapshot } from './snapshot.ts';
 
 export type VaultSettings = LoginSettings & Pick<GeneralSettings, 'addr' | 'tls'>;
@@ -53,6 +55,14 @@ export interface VaultDeps extends LoginDeps {
 export interface NodeStatus {
   readonly leadership: Leadership;
   readonly facts: ClusterFacts;
+}
+
+/** The leader, as the daemon of a standby reaches it. */
+export interface RemoteLeader {
+  readonly address: string;
+  /** The leader's applied raft index. A snapshot with a lower index is not from this leader. */
+  readonly appliedIndex: number | undefined;
+  openSnapshot(signal: AbortSignal): Promise<AsyncIterable<Uint8Array>>;
 }
 
 /** What a client is made of. The command `check` tests these one by one. */
@@ -221,22 +231,16 @@ export class VaultClient {
    * until the next one is requested. The connection closes when the iteration ends or the signal aborts.
    */
   async openSnapshot(signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    const { stallTimeoutMs } = this.#deps;
-    const open = async ({ token, server }: VaultAccess) => {
-      const download = (connection: Server) => readSnapshot(connection, { token, stallTimeoutMs }, signal);
-      const connection = server.withSingleConnection();
-      await this.#requireLeader(connection, signal);
-      const snapshot = await ignoreCodes(download(connection), 'vault_unreachable');
-      if (snapshot) return snapshot;
+    return await this.#session.withToken((access) => this.#openSnapshot(access, signal), signal);
+  }
 
-      // The download could not start, perhaps because a proxy has closed the connection after the leader
-      // check. So download on a new connection, but first check that several new connections all reach the
-      // leader.
-      for (let check = 0; check < LEADER_CHECKS_BEFORE_RECONNECT; check++)
-        await this.#requireLeader(server.withSingleConnection(), signal);
-      return await download(server.withSingleConnection());
-    };
-    return await this.#session.withToken(open, signal);
+  /** Finds the leader for a standby's snapshot. Rejects if it is unreachable, or the token would be at risk. */
+  async reachLeader(signal: AbortSignal): Promise<RemoteLeader> {
+    const standby = await this.#findServer(signal);
+    const { server, appliedIndex } = await reachLeader(standby, this.#deps.network, signal);
+    const openSnapshot = (readSignal: AbortSignal) =>
+      this.#session.withToken(({ token }) => this.#openSnapshot({ token, server }, readSignal), readSignal);
+    return { address: server.endpoint.address, appliedIndex, openSnapshot };
   }
 
   internals(): VaultInternals {
@@ -248,6 +252,25 @@ export class VaultClient {
   async close(): Promise<void> {
     await this.#session.close();
     this.#server?.close();
+  }
+
+  async #openSnapshot(
+    { token, server }: Pick<VaultAccess, 'token' | 'server'>,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<Uint8Array>> {
+    const { stallTimeoutMs } = this.#deps;
+    const download = (connection: Server) => readSnapshot(connection, { token, stallTimeoutMs }, signal);
+    const connection = server.withSingleConnection();
+    await this.#requireLeader(connection, signal);
+    const snapshot = await ignoreCodes(download(connection), 'vault_unreachable');
+    if (snapshot) return snapshot;
+
+    // The download could not start, perhaps because a proxy has closed the connection after the leader
+    // check. So download on a new connection, but first check that several new connections all reach the
+    // leader.
+    for (let check = 0; check < LEADER_CHECKS_BEFORE_RECONNECT; check++)
+      await this.#requireLeader(server.withSingleConnection(), signal);
+    return await download(server.withSingleConnection());
   }
 
   async #checkRole(signal: AbortSignal): Promise<RoleCheck> {

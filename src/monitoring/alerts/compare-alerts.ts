@@ -8,6 +8,7 @@
 import * as v from 'valibot';
 import { DateString, type Parsed } from '../../base/schema.ts';
 import { DAY_MS } from '../../base/units.ts';
+import { findStandIn, latestLeadersSnapshotAt } from '../../core/cluster/stand-in.ts';
 import type { ClusterState, DestinationState, JobState } from '../../core/cluster/state/cluster-state.ts';
 import { isDamage } from '../../core/storage/snapshots/markers.ts';
 import { findSeriousLosses } from '../problems/destination-problems.ts';
@@ -152,7 +153,7 @@ function outcomeOf(
  * Decides about an alert whose problem the last check did not find. The alert is only resolved if that check
  * would have noticed the problem.
  */
-function outcomeOfVanishedProblem({ topic, destination }: Alert, state: ClusterState): AlertOutcome {
+function outcomeOfVanishedProblem({ topic, destination, since }: Alert, state: ClusterState): AlertOutcome {
   const { resolvedBy, jobs = [] } = rulesOfTopic(topic);
   if (resolvedBy === 'reload') return 'resolved';
 
@@ -187,6 +188,8 @@ function outcomeOfVanishedProblem({ topic, destination }: Alert, state: ClusterS
       return resolvedIf(state.role !== 'unknown' && !state.vault.token_failure);
     case 'job':
       return resolvedIf(jobs.every((name) => name in state.jobs));
+    case 'leader snapshot':
+      return resolvedIf(!findStandIn(state) && (latestLeadersSnapshotAt(state) ?? '') > since);
     case 'new snapshot':
       // A new snapshot moves `due_at` into the future. So a future `due_at` shows that a snapshot has
       // arrived.

@@ -46,13 +46,15 @@ export class UrgentAlerts {
     const { all, toSend } = findAlerts(state, new Date(state.at), false);
     const findings = new Map<string, Finding>();
     for (const alert of all) {
-      if (alert.topic !== 'missing' && !isAboutOverdueSnapshot(alert, state)) continue;
+      // A stand-in's alert replaces the one about the overdue snapshot, which has already waited.
+      const isStandIn = alert.topic === 'stand_in';
+      if (!isStandIn && alert.topic !== 'missing' && !isAboutOverdueSnapshot(alert, state)) continue;
       const isToSend = toSend.includes(alert);
       // A standby normally finds an overdue snapshot well before it may report it. If not, it has just recovered
       // from an outage of Vault, and the new leader gets a whole interval for its first snapshot.
       const followsOutage = state.role === 'standby' && alert.topic !== 'missing' && isToSend;
       const intervals = followsOutage ? 1 : 1 / 3;
-      const waitMs = intervals * Math.max(intervalMs, MIN_INTERVAL_MS);
+      const waitMs = isStandIn ? 0 : intervals * Math.max(intervalMs, MIN_INTERVAL_MS);
       const urgentAtMs = previous?.get(localKeyOf(alert))?.urgentAtMs ?? monotonicMs + waitMs;
       const missing = state.destinations.find(({ name }) => name === alert.destination)?.missing.join();
       findings.set(localKeyOf(alert), {

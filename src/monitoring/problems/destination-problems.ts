@@ -114,8 +114,8 @@ function* checkClone(destination: DestinationState, state: ClusterState): Genera
   const fact =
     `retention is paused, because a clone might store snapshots here: ${breaks.length} snapshots ` +
     `from ${hosts} do not continue the previous one (${signs})`;
-  const advice = advise`if there is one, stop the clone or give it its own prefix. Then run ${cli('snapshot')} on the
-    original's leader, and ${acceptCommand('clone', [destination], state)}.
+  const advice = advise`if there is one, stop the clone or give it its own prefix. Then run ${cli('snapshot')} on a
+    node of the original, and ${acceptCommand('clone', [destination], state)}.
     ${cli('list')} shows the host of each snapshot. If you delete those of the clone,
     also run ${acceptCommand('missing', [destination], state)}`;
   const since = toTime(timeOfFile(breaks[0]!.name));
@@ -255,7 +255,7 @@ export function checkMassDeletions(state: ClusterState): readonly ProblemDraft[]
   const fact = `mass deletion in Vault: ${texts.join(', ')}${repeat}`;
   const accept = acceptCommand('mass-deletion', affected, state);
   // Without a snapshot of the recovered secrets, the daemon would not notice if they were deleted again.
-  const recover = advise`${adviseOnRecovery(deletions, state)}. Then run ${cli('snapshot')} on the leader`;
+  const recover = advise`${adviseOnRecovery(deletions, state)}. Then run ${cli('snapshot')}`;
   const steps = mightBeRestored
     ? advise`if the restore at ${formatTime(new Date(restore.taken_at))} has brought the secrets back,
       run ${accept}. If not, first ${recover}`

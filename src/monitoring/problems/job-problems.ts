@@ -32,6 +32,8 @@ const CANNOT_DELETE = {
   prefix: 'cannot delete old snapshots: ',
   command: 'prune',
 } as const;
+/** A standby deletes nothing, so its job `retention` can only fail at the catalog. */
+const CANNOT_CATALOG = { topic: 'retention', prefix: 'cannot update the catalog: ', command: 'check' } as const;
 const CANNOT_VERIFY = {
   topic: 'verification',
   prefix: 'cannot verify stored snapshots: ',
@@ -43,7 +45,7 @@ const CANNOT_VERIFY = {
  * is in `snapshot-problems.ts`, because it shares its problems with overdue snapshots and outages.
  */
 const JOB_CHECKS: Readonly<Record<Exclude<JobName, 'snapshot'>, JobCheck>> = {
-  retention: (job, state) => describeFailures(job, state, CANNOT_DELETE),
+  retention: (job, state) => describeFailures(job, state, state.role === 'standby' ? CANNOT_CATALOG : CANNOT_DELETE),
   verification: (job, state) => describeFailures(job, state, CANNOT_VERIFY),
   changes: checkChanges,
   cleanup: checkCleanup,
@@ -197,7 +199,7 @@ function withNextDrill(failure: Failure, host: string, dataAccess: DataAccess): 
   const cause = toCause(failure);
   if (failure.code === 'stale') {
     const prevention = `shorten "frequency", or allow older data with "drill.max_age" or --max-age on ${host}`;
-    return { ...cause, advice: advise`run ${cli('snapshot')} on the leader. Then ${prevention}` };
+    return { ...cause, advice: advise`run ${cli('snapshot')}. Then ${prevention}` };
   }
   const drill = cli(dataAccess === 'flag' ? 'drill --keys -' : 'drill');
   // A record has no fix, because an attacker could forge one.

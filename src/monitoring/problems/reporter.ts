@@ -6,20 +6,29 @@
 // - The leader's daemon reports the problems of the cluster, because it sees their cause. So does a watcher,
 //   which monitors the destinations from another host.
 // - The standbys only report the problems of the cluster if the leader's daemon seems to have stopped, or if
-//   it cannot know that files are missing.
+//   it cannot know that files are missing. A standby that stands in for that daemon reports in its place.
 
 import { DAY_MS } from '../../base/units.ts';
 import { findingsOf } from '../../core/catalog/memory.ts';
 import { isOverdue, lastSnapshot } from '../../core/cluster/due.ts';
-import type { ClusterState, DestinationState, Time } from '../../core/cluster/state/cluster-state.ts';
+import { seemsLeaderDaemonStopped } from '../../core/cluster/leader-daemon.ts';
+import { awaitsStandIn, isStandingIn } from '../../core/cluster/stand-in.ts';
+import type { ClusterState, DestinationState } from '../../core/cluster/state/cluster-state.ts';
 import type { Problem } from './problem.ts';
 import { rulesOfTopic } from './topics.ts';
 
 export function isReporter(state: ClusterState, problem: Problem, now: Date): boolean {
   const isOnlyVaultDown = problem.topic === 'vault' && problem.level === 'attention';
   if (isOnlyVaultDown) return reportsVaultOutage(state);
-  if (letsLeaderWarnFirst(state, problem, now)) return false;
+  if (letsLeaderWarnFirst(state, problem, now) || leavesToStandIn(state, problem)) return false;
   return isNodeProblem(state, problem) || isUnknownToLeader(state, problem) || reportsForCluster(state, now);
+}
+
+/** Whether this standby keeps quiet because another one reports the problem, or a stand-in is about to solve it. */
+export function leavesToStandIn(state: ClusterState, { topic, destination }: Problem): boolean {
+  if (topic === 'stand_in') return state.role === 'standby' && !isStandingIn(state);
+  const affected = state.destinations.find(({ name }) => name === destination);
+  return topic === 'snapshots' && affected !== undefined && awaitsStandIn(affected, state);
 }
 
 /** Whether this node misses files that the leader's catalog knows nothing about. */
@@ -89,7 +98,8 @@ export function hasMassDeletion(destination: DestinationState): boolean {
 }
 
 export function reportsForCluster(state: ClusterState, now: Date): boolean {
-  if (isAnotherNodeLeader(state)) return seemsLeaderDaemonStopped(state);
+  if (isStandingIn(state)) return true;
+  if (isAnotherNodeLeader(state)) return seemsLeaderDaemonStopped(state, visibleDestinations(state));
   // Vault does not say who the leader is, and this node might have been the last leader. So this node reports
   // as soon as a snapshot is overdue.
   if (state.role === 'unknown') return state.destinations.some((destination) => isOverdue(destination, now));
@@ -99,67 +109,13 @@ export function reportsForCluster(state: ClusterState, now: Date): boolean {
 
 /**
  * Whether another node is the leader. If Vault cannot say that for sure, the node that stored the latest
- * snapshot counts as the leader.
+ * snapshot counts as the leader, unless it did that as a standby.
  */
 function isAnotherNodeLeader({ role, vault, destinations }: ClusterState): boolean {
   if (role === 'standby') return true;
   const isRoleUncertain = role === 'unknown' || vault.is_assumed === true;
-  return isRoleUncertain && lastSnapshot(destinations)?.counts_as_own === false;
-}
-
-/**
- * Whether the leader's daemon seems to have stopped, so that this node has to report in its place. A wrong
- * `true` duplicates the leader's alert, and a wrong `false` can leave overdue snapshots unreported.
- *
- * This only looks at the destinations that this node can list now. A snapshot must be long overdue at one of
- * those destinations. Without a canary, a snapshot must be long overdue at all of them.
- */
-function seemsLeaderDaemonStopped(state: ClusterState): boolean {
-  const reachable = visibleDestinations(state).filter(({ failure }) => !failure);
-  // The leader might have been unable to store a snapshot during an outage of the destination. So the wait
-  // starts again when that outage ends.
-  const hasWaitedSomewhere = reachable.some((destination) =>
-    hasWaitedForLeader(destination, state, { outageEndedAt: destination.reachable_since }),
-  );
-  if (!hasWaitedSomewhere) return false;
-
-  // With a canary, each attempt of the leader's daemon to take a snapshot restarts the wait. The wait is
-  // over, so that daemon has stopped trying.
-  const hasCanary = state.leader_tried_at !== undefined;
-  if (hasCanary) return true;
-
-  // Without a canary, the only sign that the leader's daemon is alive is a new snapshot at any destination.
-  // So the wait must be over at all destinations. Here, the end of an outage does not restart the wait,
-  // because a destination that comes back says nothing about the leader's daemon.
-  return reachable.every((destination) => hasWaitedForLeader(destination, state));
-}
-
-/**
- * Whether the leader's daemon has had enough time to store the due snapshot at this destination, or to report
- * why it cannot. The wait lasts for two grace periods. A grace period is the time from when a snapshot is due
- * until it is overdue. The wait starts at the latest of these times:
- *
- * - when the snapshot became due
- * - `outageEndedAt`, if the caller passes it
- * - one grace period after the leader's daemon last tried to take a snapshot, if the canary shows that time
- */
-function hasWaitedForLeader(
-  destination: DestinationState,
-  state: ClusterState,
-  { outageEndedAt }: { readonly outageEndedAt?: Time | undefined } = {},
-): boolean {
-  const { is_per_node, due_at, overdue_at, listed_at = '' } = destination;
-  const dueMs = Date.parse(due_at);
-  const graceMs = Date.parse(overdue_at) - dueMs;
-  const outageEndMs = outageEndedAt === undefined ? dueMs : Date.parse(outageEndedAt);
-  const attemptEndMs = state.leader_tried_at ? Date.parse(state.leader_tried_at) + graceMs : 0;
-  const waitEndMs = Math.max(dueMs, outageEndMs, attemptEndMs) + 2 * graceMs;
-
-  // The wait only counts as over if this node has looked for the snapshot after the end of the wait. For a
-  // shared destination, that is the time of the last listing. This node cannot list the leader's local disk,
-  // but reads the name of the latest snapshot there from the canary, at each refresh of the state.
-  const lastCheckedAt = is_per_node ? state.at : listed_at;
-  return waitEndMs <= Date.parse(lastCheckedAt);
+  const latest = lastSnapshot(destinations);
+  return isRoleUncertain && (latest?.counts_as_own === false || latest?.manifest?.stands_in_for !== undefined);
 }
 
 /**

@@ -1,9 +1,10 @@
 import { formatTime } from '../../base/units.ts';
 import { isOverdue, lastSnapshot } from '../../core/cluster/due.ts';
+import { acceptsStandbys, findStandIn, findStandInFailure, latestLeadersSnapshotAt } from '../../core/cluster/stand-in.ts';
 import type { ClusterState, DestinationState, Failure } from '../../core/cluster/state/cluster-state.ts';
-import { advise, cli, meaningOf } from '../../errors.ts';
+import { advise, cli, formatMessage, meaningOf, partsOf } from '../../errors.ts';
 import { withRetrySteps } from './fix.ts';
-import { type Cause, draftProblem, type ProblemDraft } from './problem.ts';
+import { type Cause, draftProblem, listNames, type ProblemDraft } from './problem.ts';
 import { reportsForCluster, visibleDestinations } from './reporter.ts';
 
 /**
@@ -54,7 +55,23 @@ export function* checkSnapshots(state: ClusterState, now: Date): Generator<Probl
     for (const destination of overdue) yield describeSlowSnapshot(destination);
   } else if (role !== 'unknown') {
     for (const destination of overdue) yield describeInactiveLeader(destination, state, now);
+    yield* checkStandIn(state);
   }
+}
+
+/** Reports that a standby takes the snapshots in place of the leader's daemon. */
+function* checkStandIn(state: ClusterState): Generator<ProblemDraft> {
+  const manifest = findStandIn(state)?.manifest;
+  if (!manifest) return;
+  const { node, stands_in_for: leader, taken_at } = manifest;
+  const skipped = state.destinations.filter((destination) => !acceptsStandbys(destination)).map(({ name }) => name);
+  const skippedNote = skipped.length > 0 ? `, and no snapshots arrive at ${listNames(skipped)}` : '';
+  const fact = `the leader's daemon stores no snapshots, so ${node} stands in`;
+  const advice = advise`run ${cli('status')} on the leader (${leader ?? ''}) to see the cause, and start its daemon
+    if none is running. If the leader has a longer "frequency" than ${node}, set the same on all nodes.
+    Then run ${cli('snapshot')} there. Until then, old snapshots can pile up${skippedNote}`;
+  const since = latestLeadersSnapshotAt(state) ?? taken_at;
+  yield draftProblem('stand_in', { code: 'stale', fact, advice, since });
 }
 
 /**
@@ -152,8 +169,8 @@ function describeSlowSnapshot(destination: DestinationState): ProblemDraft {
 }
 
 /**
- * Describes an overdue snapshot on a standby or a watcher, which cannot see the cause. All standbys use the
- * same text.
+ * Describes an overdue snapshot on a standby or a watcher, which cannot see the cause. If this standby has
+ * tried to stand in, it adds why that has failed.
  */
 function describeInactiveLeader(destination: DestinationState, state: ClusterState, now: Date): ProblemDraft {
   const { name, due_at: since } = destination;
@@ -169,6 +186,14 @@ function describeInactiveLeader(destination: DestinationState, state: ClusterSta
     ? `Its daemon last tried to take a snapshot at ${formatTime(new Date(triedAt))}`
     : 'Its daemon might have stopped, or cannot store snapshots';
   const advice = advise`${fix}. ${lastActivity}. If the leader has a longer "frequency", set the same on this host`;
-  const cause = { code: 'stale', fact, advice, since } as const;
+  const cause = withStandInFailure({ code: 'stale', fact, advice, since }, destination, state);
   return draftProblem('snapshots', cause, { destination: name, level: 'failing' });
+}
+
+function withStandInFailure(cause: Cause, destination: DestinationState, state: ClusterState): Cause {
+  const failure = findStandInFailure(destination, state);
+  if (!failure) return cause;
+  const parts = partsOf(failure);
+  const fact = `${cause.fact}, and ${state.node} cannot stand in: ${formatMessage(parts, destination.name)}`;
+  return { ...cause, fact, advice: advise`${cause.advice}. To let ${state.node} stand in: ${parts.advice}` };
 }

@@ -17,6 +17,7 @@ export interface TopicRules {
    *
    * - `listing`: this node can list the destination.
    * - `new snapshot`: this node can list the destination, and no snapshot is due there.
+   * - `leader snapshot`: the leader has stored a snapshot since the problem began, and no node stands in.
    * - `Vault check`: the role of this node is not `unknown`, which means that Vault responds or that this is
    *   a watcher.
    * - `leader job`: this node is the leader or a watcher, so it still runs the job that had failed. If this
@@ -33,6 +34,7 @@ export interface TopicRules {
   readonly resolvedBy:
     | 'listing'
     | 'new snapshot'
+    | 'leader snapshot'
     | 'Vault check'
     | 'leader job'
     | 'manifests'
@@ -123,6 +125,7 @@ const TOPICS = {
     delayMs: 10 * MINUTE_MS,
     guide: 'no-new-snapshots',
   },
+  stand_in: { reportedBy: 'one node', resolvedBy: 'leader snapshot', delayMs: 0, guide: 'a-standby-stands-in' },
   suspicious: {
     reportedBy: 'one node',
     resolvedBy: 'manifests',

@@ -59,6 +59,8 @@ export function findExpectedCanary({ loaded }: Recovery, { name, manifest, claim
   const isSafetySnapshot =
     manifest?.reason === 'before a restore' || (manifest && isSavedByRecovery(manifest));
   if (!canary || isSafetySnapshot) return undefined;
+  // A standby never writes the canary.
+  if (manifest?.stands_in_for !== undefined) return undefined;
 
   const expected = claim?.canary;
   // Only the configured path is accepted, because a forged manifest could name any secret.

@@ -279,6 +279,6 @@ function explainUnknownState(
     fact: `${error.fact}; ${server.address} has either its old state or the restored one`,
     advice:
       `unseal it if it is sealed, then run "${program} token lookup -accessor ${accessor}": ` +
-      'only the old state contains this token. If it is gone, run "vault-snapshotd snapshot" on the leader',
+      'only the old state contains this token. If it is gone, run "vault-snapshotd snapshot"',
   });
 }

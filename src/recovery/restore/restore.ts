@@ -366,7 +366,7 @@ async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> 
   if (outcome === 'stored') return problems;
 
   const fix =
-    'run "vault-snapshotd snapshot" on the leader. ' +
+    'run "vault-snapshotd snapshot". ' +
     'The daemon does not know about this restore, so it might report the rollback as a mass deletion';
   return [{ message: 'restored, but no snapshot has the restored state yet', fix }, ...problems];
 }

@@ -37,6 +37,7 @@ export const CASES: Readonly<Record<Topic, FixCases>> = {
   secret_id: node.SECRET_ID,
   secret_store: node.SECRET_STORE,
   snapshots: jobs.SNAPSHOTS,
+  stand_in: node.STAND_IN,
   suspicious: contents.SUSPICIOUS,
   token: node.TOKEN,
   too_many_files: contents.TOO_MANY_FILES,

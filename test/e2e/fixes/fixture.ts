@@ -9,7 +9,7 @@ import type { JobState } from '../../../src/core/cluster/state/cluster-state.ts'
 import { controlSocketPath } from '../../../src/monitoring/http/control-client.ts';
 import type { Problem } from '../../../src/monitoring/problems/problem.ts';
 import { Bucket } from '../../support/catalog/bucket.ts';
-import { ProgramHost } from '../../support/catalog/program-host.ts';
+import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import type { Status } from '../../support/fixtures/example-states.ts';
 import type { Settings } from '../../support/fixtures/program-fixture.ts';
@@ -98,6 +98,12 @@ export class Fixture {
     this.#service = { host, kind, process: kind === 'daemon' ? host.startDaemon() : host.startWatcher() };
     host.variables = variables;
     await this.#untilIdle();
+  }
+
+  /** Stops the service. The clock can still advance, and `start` starts the service again. */
+  async stop(): Promise<void> {
+    await stopDaemon(this.service.process);
+    this.#service = undefined;
   }
 
   /** Creates a host, and starts its daemon. Returns after the first snapshot, or the first failure. */

@@ -3,7 +3,7 @@
 
 import { rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { DAY_MS, MINUTE_MS } from '../../../src/base/units.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { load } from '../../../src/configuration/load.ts';
 import { DRIVERS } from '../../../src/drivers/drivers.ts';
 import { createSigningKey } from '../../support/catalog/program-host.ts';
@@ -109,6 +109,34 @@ export const LOWER_RETAIN: FixCases = [
         'vault-snapshotd snapshot': () => leaderHost.run('snapshot'),
       };
       return { message, steps };
+    },
+  },
+];
+
+export const STAND_IN: FixCases = [
+  {
+    name: "about a standby that stands in for the leader's daemon",
+    async cause(fixture) {
+      const { host, leaderHost } = await createStandbyHost(fixture);
+      await fixture.start(host);
+      await fixture.advance(15 * HOUR_MS);
+      const takeSnapshot = async () => {
+        await leaderHost.run('snapshot');
+        // The standby lists the bucket every five minutes.
+        await fixture.advance(5 * MINUTE_MS);
+      };
+      return {
+        message: 'so vault-2 stands in',
+        host: leaderHost,
+        failing: ['vault-snapshotd status'],
+        steps: {
+          'start its daemon': async () => {
+            leaderHost.startDaemon();
+            await leaderHost.untilStatus('that the daemon is running', () => true);
+          },
+          'vault-snapshotd snapshot': takeSnapshot,
+        },
+      };
     },
   },
 ];

@@ -105,6 +105,19 @@ it("alerts in time about the leader's stopped daemon, even if another bucket has
   expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);
 });
 
+it.each([
+  { seed: 4, canary: 'with a canary' },
+  { seed: 1, canary: 'without a canary' },
+])("continues the backups $canary while the leader's daemon is stopped", async ({ seed }) => {
+  const events = ['0.5 configure 1 3 0 near', '2.2 abandon 540', '6.6 lose near 1', '7.6 snapshot 2', '9.5 lead 1'];
+  expect(await simulate({ life: 'faulty', days: 0.55, seed, events })).toEqual([]);
+});
+
+it('alerts while no standby can reach the leader whose daemon is stopped', async () => {
+  const events = ['1 break route1 blocked 600', '1 break route2 blocked 600', '2.2 abandon 720'];
+  expect(await simulate({ life: 'faulty', days: 0.7, seed: 4, events })).toEqual([]);
+});
+
 it('reports a clone again if its latest snapshots were not among those that the operator accepted', async () => {
   const events = ['2.5 intrude disk', '8.5 intrude disk', '8.55 accept disk 0 clone'];
   expect(await simulate({ life: 'faulty', days: 1, seed: 1, events })).toEqual([]);

@@ -8,7 +8,7 @@ import type { Fields } from '../../../src/base/fields.ts';
 import type { ClusterFacts, MountedEngine } from '../../../src/core/snapshot/manifest.ts';
 import type { CanaryPath } from '../../../src/core/vault/canary.ts';
 import type { Leadership } from '../../../src/core/vault/leader.ts';
-import type { NodeStatus, Vault } from '../../../src/core/vault/vault.ts';
+import type { NodeStatus, RemoteLeader, Vault } from '../../../src/core/vault/vault.ts';
 import { abortReason, SnapshotError } from '../../../src/errors.ts';
 import { buildArchive } from '../fixtures/archive.ts';
 
@@ -19,6 +19,8 @@ export const LEADER: Leadership = {
   appliedIndex: 40,
 };
 export const STANDBY: Leadership = { role: 'standby', reason: 'another node is the leader' };
+
+export const LEADER_ADDRESS = 'https://10.0.0.1:8200';
 
 export const EXAMPLE_FACTS: ClusterFacts = {
   cluster_id: 'id-1',
@@ -49,6 +51,11 @@ export class FakeVault implements Vault {
   /** Each call to `leadership` takes the next entry. The last entry is repeated. */
   leaderships: (Leadership | ScriptedFailure)[] = [LEADER];
   facts: ClusterFacts | ScriptedFailure = EXAMPLE_FACTS;
+  /** Whether this node reaches the leader when it is a standby. By default, it does not. */
+  routeToLeader: 'open' | ScriptedFailure = new SnapshotError('vault_unreachable', 'connection refused', {
+    subject: 'vault',
+    path: LEADER_ADDRESS,
+  });
   clockSkewMs: number | undefined = 0;
   tokenExpiresAt: Date | undefined;
   tokenError: SnapshotError | undefined;
@@ -112,6 +119,12 @@ export class FakeVault implements Vault {
   async openSnapshot(signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     this.#record('openSnapshot', signal);
     return this.#send(await this.#playResponse(this.archive, signal), signal);
+  }
+
+  async reachLeader(signal: AbortSignal): Promise<RemoteLeader> {
+    this.#record('reachLeader', signal);
+    await this.#playResponse(this.routeToLeader, signal);
+    return { address: LEADER_ADDRESS, appliedIndex: 40, openSnapshot: (readSignal) => this.openSnapshot(readSignal) };
   }
 
   keepAlive(): void {

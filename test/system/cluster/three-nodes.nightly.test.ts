@@ -131,18 +131,22 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
     },
   });
 
-  // The leader's daemon hangs.
-  await disrupt({
-    problem: 'snapshots at aws',
-    senders: hostsExcept(first),
-    isOutage: true,
-    begin: async () => first.daemon.signal('SIGSTOP'),
-    async end() {
-      first.daemon.signal('SIGKILL');
-      await first.daemon.ended;
-      first.daemon = startDaemonWithHostname(first);
-    },
-  });
+  // The leader's daemon hangs, and a standby stands in. If both start at once, both can send the alert.
+  const hangsFromMs = Date.now();
+  first.daemon.signal('SIGSTOP');
+  await waitForSnapshots(minio, Date.now() + INTERVAL_MS, 3);
+  const standInAlerts = await nextAlerts([]);
+  const possibleAlerts = hostsExcept(first).map(({ name }) => `${name}: firing: stand_in`);
+  expect(standInAlerts).not.toEqual([]);
+  expect(possibleAlerts).toEqual(expect.arrayContaining([...standInAlerts]));
+  first.daemon.signal('SIGKILL');
+  await first.daemon.ended;
+  first.daemon = startDaemonWithHostname(first);
+  const resolutions = standInAlerts.map((line) => line.replace('firing', 'resolved'));
+  expect(await nextAlerts(resolutions)).toEqual(resolutions);
+  outages.push({ fromMs: hangsFromMs, toMs: Date.now() + INTERVAL_MS });
+  const standInEndMs = Date.now();
+  await waitForSnapshots(minio, Date.now(), 1);
 
   // The leader hangs, and another node takes over. That has to happen before a snapshot is overdue, so it begins
   // right after a snapshot.
@@ -176,8 +180,8 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   expect(await Promise.all(codes)).toEqual([0, 0, 0]);
   expect(await nextAlerts([])).toEqual([]);
 
-  // Each interval has at most one snapshot at each destination. Outside the outages, it has exactly one in
-  // the bucket, and one in a directory.
+  // Each interval has at most one snapshot at each destination, unless a stand-in starts or hands back. Outside
+  // the outages, it has exactly one in the bucket, and one in a directory.
   const inBucket = [...deleted, ...(await namesIn(minio))].map((name) => takenAt(name)!.getTime());
   const manifests = await Promise.all(hosts.map(({ destination }) => manifestsIn(destination)));
   for (const host of hosts) await expectCompleteSnapshots(host.destination);
@@ -196,10 +200,11 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
     slot: new Date(slot).toISOString(),
     bucket: bucket.get(slot)?.length ?? 0,
     directories: directories.map((directory) => directory.get(slot)?.length ?? 0),
+    maxInBucket: slot > hangsFromMs && slot - INTERVAL_MS < standInEndMs ? 2 : 1,
     isPossible: !outages.some(({ fromMs, toMs }) => slot > fromMs && slot - INTERVAL_MS < toMs),
   }));
-  const isExpected = ({ bucket: count, directories: counts, isPossible }: (typeof intervals)[number]) =>
-    Math.max(count, ...counts) <= 1 && (!isPossible || (count === 1 && counts.includes(1)));
+  const isExpected = ({ bucket: count, directories: counts, maxInBucket, isPossible }: (typeof intervals)[number]) =>
+    count <= maxInBucket && Math.max(...counts) <= 1 && (!isPossible || (count === 1 && counts.includes(1)));
   expect(intervals.filter((interval) => !isExpected(interval))).toEqual([]);
   expect(intervals.filter(({ isPossible }) => isPossible).length).toBeGreaterThanOrEqual(
     MIN_ORDINARY_INTERVALS,

@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS } from '../../../src/base/units.ts';
+import { summarizeManifest } from '../../../src/core/snapshot/stored-snapshot.ts';
 import { renderMetrics } from '../../../src/monitoring/metrics.ts';
 import {
   ACCESS_DENIED,
@@ -16,6 +17,7 @@ import {
   NOW,
   SUCCESSFUL_DRILL,
 } from '../../support/fixtures/example-states.ts';
+import { EXAMPLE_MANIFEST } from '../../support/fixtures/manifest.ts';
 import {
   EXPRESSIONS,
   expectAlerts,
@@ -69,6 +71,13 @@ const SEALED = {
   jobs: {},
   vault: { address: 'https://127.0.0.1:8200', failure: { ...ACCESS_DENIED, code: 'vault_sealed' } },
 } as const;
+const STAND_IN_SNAPSHOT = exampleSnapshot(60_000, {
+  manifest: summarizeManifest({ ...EXAMPLE_MANIFEST, reason: 'schedule', stands_in_for: 'https://10.0.0.1:8200' }),
+});
+const STANDING_IN = exampleState({
+  ...STANDBY,
+  destinations: [exampleDestination('s3', { snapshots: [STAND_IN_SNAPSHOT], stand_in_upload: STAND_IN_SNAPSHOT })],
+});
 const leader: ScrapedDaemon = { states: [exampleState()] };
 const standby: ScrapedDaemon = { states: [exampleState(STANDBY)] };
 
@@ -158,6 +167,11 @@ describe('the alerts', () => {
       'fire when the daemon on the leader stops',
       { a: { ...leader, endedMinutesAgo: 30 }, b: standby },
       ['sStopped prod-eu', 'dDown prod-eu'],
+    ],
+    [
+      "only warn while a standby stands in for the leader's daemon",
+      { a: { ...leader, endedMinutesAgo: 30 }, b: { states: [STANDING_IN] }, c: standby },
+      ['Problem prod-eu', 'dDown prod-eu'],
     ],
     [
       'fire when Vault is sealed, but do not report missing snapshots',

@@ -7,6 +7,7 @@ import { timeOfFile } from '../../snapshot/name.ts';
 import {
   isFromOtherCluster,
   isInFuture,
+  isStandInSnapshot,
   isVerifiedRegularSnapshot,
   lacksManifest,
   type StoredSnapshot,
@@ -89,6 +90,7 @@ export function findHolds(
     ...findPins(subject, context.now),
     ...holdJustStored(counted, context),
     ...holdAroundBreaks(subject, counted, context),
+    ...holdBesideStandIns(subject, counted, context),
     ...holdUntilReported(counted, context),
     ...holdUntilManifestArrives(counted, context),
     ...holdForOtherDestinations(counted, context),
@@ -148,6 +150,19 @@ function holdAroundBreaks(
     holds.set(first, { name: first, why: 'the first one after a break in the history, kept', until });
   }
   return [...holds.values()];
+}
+
+/**
+ * Holds the snapshots that the policy would keep if no standby had stood in. Otherwise, a standby with a shorter
+ * `frequency` would push the history of a healthy leader out of `retain`.
+ */
+function holdBesideStandIns({ policy }: RetentionSubject, latestFirst: readonly RankedSnapshot[], context: HoldContext): readonly Hold[] {
+  const leaders = latestFirst.filter(({ snapshot }) => !snapshot || !isStandInSnapshot(snapshot));
+  if (leaders.length === latestFirst.length) return [];
+  const keptAnyway = applyPolicy(latestFirst, policy, context);
+  return [...applyPolicy(leaders, policy, context).keys()]
+    .filter((name) => !keptAnyway.has(name))
+    .map((name) => ({ name, why: 'not displaced by the snapshots of a standby' }));
 }
 
 /** An alert needs a listing and two checks, which take up to a minute even with a shorter snapshot interval. */

@@ -38,6 +38,8 @@ export interface UpdateContext extends HoldContext, InspectionContext {
   readonly hasStaticName: boolean;
   /** Whether an operator has confirmed that this node's `retain` applies right away, even if it keeps less. */
   readonly isRetainConfirmed: boolean;
+  /** Whether retention is paused because this node is a standby. Its `retain` is then not recorded either. */
+  readonly onlyAdds?: boolean;
 }
 
 export interface Update extends PlannedChange {
@@ -50,16 +52,29 @@ export interface Update extends PlannedChange {
 export function planUpdate(view: ListedView, inspection: Inspection, context: UpdateContext): Update {
   if (view.readError) return keepEverything(view, view.readError, inspection);
   const next = extendCatalog(view, inspection, context);
-  // The catalog stops expecting a missing snapshot when retention would have deleted it anyway.
-  const missing = view.missing.filter((name) => takenAt(name));
-  const decision = planRetention(
-    { ...next, snapshots: view.snapshots, missing, policy: next.retain },
-    context,
-  );
-  const catalog = withoutDropped(next, decision.remove, view);
-  const update = { ...toUpdate(view, decision, context), notCompared: inspection.notCompared };
+  const { catalog, ...deletions } = context.onlyAdds ? pauseRetention(next, view) : applyRetention(next, view, context);
+  const update = { ...deletions, notCompared: inspection.notCompared };
   if (context.hasStaticName || canSkipStoring(catalog, view, context.now)) return update;
   return { ...update, catalog, unlessStored: (memory) => ({ ...memory, unstored: toUnstored(catalog) }) };
+}
+
+function applyRetention(
+  next: Catalog & { readonly retain: RetentionPolicy },
+  view: ListedView,
+  context: UpdateContext,
+): Update & { readonly catalog: Catalog } {
+  // The catalog stops expecting a missing snapshot when retention would have deleted it anyway.
+  const missing = view.missing.filter((name) => takenAt(name));
+  const decision = planRetention({ ...next, snapshots: view.snapshots, missing, policy: next.retain }, context);
+  return { ...toUpdate(view, decision, context), catalog: withoutDropped(next, decision.remove, view) };
+}
+
+/** Leaves the leader's decisions as they are: its rule, and the snapshots that it might be deleting right now. */
+function pauseRetention(next: Catalog, view: ListedView): Update & { readonly catalog: Catalog } {
+  const { retain = null, lower_retain = null, obsolete = [] } = view.catalog ?? {};
+  const keep = view.snapshots.map(({ name }) => ({ name, reasons: ['retention is paused'] }));
+  const catalog = withoutDropped({ ...next, retain, lower_retain }, obsolete, view);
+  return { plan: { keep, remove: [], pauseReason: undefined }, catalog };
 }
 
 /**

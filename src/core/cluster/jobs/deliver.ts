@@ -209,6 +209,8 @@ async function updateAlias(
   } catch (error) {
     return logFailure(error, 'cannot update the alias', key);
   }
+  // A standby deletes nothing. Its setting `encrypt` might differ from the leader's.
+  if (run.state.role === 'standby') return undefined;
   const formerKey = formerAliasKey(destination, alias, snapshot.name);
   try {
     await removeFormerAlias(destination, formerKey, run.signal);

@@ -44,6 +44,11 @@ export interface Job<Result = unknown> {
   readonly trigger: Trigger;
   readonly runsOn: 'leader' | 'every node';
   /**
+   * If a leader's job has this, it can also run on a standby, where this replaces the trigger. It only runs at
+   * the destinations that accept standbys. See `../stand-in.ts`.
+   */
+  dueOnStandby?(destination: DestinationState, job: JobState, state: ClusterState): Time | undefined;
+  /**
    * If this is set, a run finishes even if the process stops or the configuration changes. Otherwise, a stop
    * or a reload cancels the run.
    */

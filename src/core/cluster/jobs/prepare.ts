@@ -1,5 +1,5 @@
 // The steps of a snapshot run before Vault sends the snapshot: check that the cluster has the expected ID,
-// write the canary, and find the destinations that can take the snapshot.
+// write the canary or, on a standby, reach the leader, and find the destinations that can take the snapshot.
 
 import { bestEffort } from '../../../base/async/timeout.ts';
 import { meaningOf, SnapshotError } from '../../../errors.ts';
@@ -7,6 +7,7 @@ import type { ClusterFacts, Manifest, MountedEngine } from '../../snapshot/manif
 import { findLackOfSpace, GROWTH_FACTOR, requireRoom, type Space } from '../../storage/disk-space.ts';
 import { probe } from '../../storage/probe.ts';
 import { probeName } from '../../storage/probe-files.ts';
+import type { RemoteLeader } from '../../vault/vault.ts';
 import { writeSnapshotCanary } from '../canary.ts';
 import type { Destination } from '../cluster.ts';
 import { findMountsBeforeSnapshot } from '../mounts.ts';
@@ -17,6 +18,8 @@ import { failDelivery, type SnapshotRun } from './deliver.ts';
 
 export interface PreparedRun {
   readonly facts: ClusterFacts;
+  /** Where a standby gets the snapshot. It is undefined on the leader. */
+  readonly leader: RemoteLeader | undefined;
   readonly written: Pick<Manifest, 'canary' | 'notes'>;
   /** The secrets engines from before the snapshot. It is empty if `mass_deletion.ignore` is not set. */
   readonly mountsBefore: readonly MountedEngine[];
@@ -30,6 +33,8 @@ export interface PreparedRun {
   readonly destinations: readonly Destination[];
 }
 
+const NO_CANARY_ON_STANDBY: PreparedRun['written'] = { canary: null, notes: ['no canary: taken by a standby'] };
+
 export async function prepare(run: SnapshotRun): Promise<PreparedRun> {
   const { cluster, state, wanted, signal } = run;
   const facts = await cluster.vault!.describe(signal);
@@ -38,7 +43,8 @@ export async function prepare(run: SnapshotRun): Promise<PreparedRun> {
   // so that the standbys do not report that this daemon has stopped while it reports the real cause.
   const wrongClusterError = findWrongClusterError(cluster, state, facts.cluster_id);
   if (wrongClusterError) throw wrongClusterError;
-  const written = await writeSnapshotCanary(cluster, run);
+  const leader = state.role === 'standby' ? await cluster.vault!.reachLeader(signal) : undefined;
+  const written = leader ? NO_CANARY_ON_STANDBY : await writeSnapshotCanary(cluster, run);
   const foreign = findForeignDestinations(cluster, state, facts.cluster_id);
 
   const snapshotBytes = estimateSnapshotSize(state.destinations);
@@ -66,7 +72,7 @@ export async function prepare(run: SnapshotRun): Promise<PreparedRun> {
   const destinations = (await Promise.all(usable)).flat();
   const mountsBefore = await findMountsBeforeSnapshot(cluster, facts, signal);
   const expectedSize = Math.ceil(GROWTH_FACTOR * snapshotBytes);
-  return { facts, written, mountsBefore, expectedSize, spaces, destinations };
+  return { facts, leader, written, mountsBefore, expectedSize, spaces, destinations };
 }
 
 /**

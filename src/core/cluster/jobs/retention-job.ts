@@ -33,6 +33,11 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
       },
     },
     runsOn: 'leader',
+    // A standby only adds its snapshots to the catalog, so that losses and mass deletions are still reported.
+    dueOnStandby({ name, last }, { last_success }) {
+      const isFromStandby = last?.counts_as_own && last.manifest?.stands_in_for !== undefined;
+      return isFromStandby && last.from > (last_success?.[name] ?? '') ? last.from : undefined;
+    },
     async run(task) {
       const { state, signal } = task;
       await forEachDestination(cluster, task, async (destination, destinationState) => {
@@ -42,7 +47,8 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
         // it, because with `--once` there is no later run. A failed listing is reported anyway.
         if (!listed_at && !(await cluster.listings.get(name))) return;
         const log = cluster.log.child({ destination: name });
-        const options = { record: task.record, justStored: latest_upload };
+        const onlyAdds = state.role === 'standby';
+        const options = { record: task.record, justStored: latest_upload, onlyAdds };
         const running = runRetention(cluster, destination, state, options, signal);
         const { removed, error, pauseReason } = await running.catch((thrown: unknown) => {
           // The message keeps the Lucretius agent's wording, because users search their logs for it.
@@ -50,6 +56,7 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
           if (!signal.aborted) log.warn({ event: 'prune_failed', err: toSnapshotError(thrown) }, message);
           throw thrown;
         });
+        if (onlyAdds) return;
         if (pauseReason) {
           const { message: reason, advice } = pauseReason;
           const fields = { event: 'retention_paused', reason, advice };
@@ -98,6 +105,8 @@ interface RetentionOptions {
   readonly isRetainConfirmed?: boolean;
   /** The name of the snapshot that this node has just stored, which stays in any case. */
   readonly justStored?: string | undefined;
+  /** Whether to update the catalog without deleting anything, as a standby does. */
+  readonly onlyAdds?: boolean;
 }
 
 /** Updates the catalog and deletes old snapshots. Rejects if the catalog cannot be stored. */
@@ -150,7 +159,7 @@ function createPlanner(
   cluster: Cluster,
   destination: Destination,
   { vault, destinations }: ClusterState,
-  { isRetainConfirmed = false, justStored }: RetentionOptions,
+  { isRetainConfirmed = false, justStored, onlyAdds = false }: RetentionOptions,
   signal: AbortSignal,
 ) {
   const { name } = destination.storage;
@@ -168,6 +177,7 @@ function createPlanner(
       destination: name,
       isRetainConfirmed,
       justStored,
+      onlyAdds,
       hasStaticName: destination.staticName !== undefined,
       everyMs: intervalMs(destination.rule, now),
       hasInvalidFrequency: destination.hasInvalidFrequency,

@@ -11,6 +11,7 @@ import {
   type ReceivedSnapshot,
   receive,
 } from '../../snapshot/receive.ts';
+import { toWord } from '../../snapshot/record-fields.ts';
 import { signManifest } from '../../snapshot/signature.ts';
 import { requireRoom, type Space } from '../../storage/disk-space.ts';
 import { lazily } from '../../storage/storage.ts';
@@ -19,6 +20,7 @@ import type { Cluster, Destination } from '../cluster.ts';
 import { tickAfter } from '../due.ts';
 import { gapsUntil } from '../gaps.ts';
 import { findMounts } from '../mounts.ts';
+import { acceptsStandbys, standInDueAt } from '../stand-in.ts';
 import { deliver, type SnapshotRun, type StoredCopy } from './deliver.ts';
 import type { Job, Task } from './job.ts';
 import { type PreparedRun, prepare } from './prepare.ts';
@@ -30,6 +32,8 @@ export interface RunResult {
   readonly snapshot?: Manifest;
   readonly stored: readonly StoredCopy[];
   readonly errors: Readonly<Record<string, Fault>>;
+  /** The destinations that only the leader stores snapshots at, if a standby has taken this one. */
+  readonly skipped?: readonly string[];
 }
 
 /**
@@ -41,6 +45,7 @@ export function snapshotJob(cluster: Cluster): Job<RunResult> {
     name: 'snapshot',
     trigger: { dueAt: ({ due_at }) => due_at },
     runsOn: 'leader',
+    dueOnStandby: (destination, _, state) => standInDueAt(destination, state),
     finishesOnStop: true,
     timeoutMs: cluster.timeoutMs,
     // If one destination fails while others work, its retry waits for an hour. With a short interval, the
@@ -49,9 +54,16 @@ export function snapshotJob(cluster: Cluster): Job<RunResult> {
     retryMs: HOUR_MS,
     async run(task) {
       const run = startRun(cluster, task);
-      return run.wanted.length === 0 ? { stored: [], errors: run.errors } : await takeSnapshot(run);
+      const result = run.wanted.length === 0 ? { stored: [], errors: run.errors } : await takeSnapshot(run);
+      const skipped = findSkipped(task.state);
+      return skipped.length > 0 ? { ...result, skipped } : result;
     },
   };
+}
+
+function findSkipped({ role, destinations }: ClusterState): readonly string[] {
+  if (role !== 'standby') return [];
+  return destinations.filter((destination) => !acceptsStandbys(destination)).map(({ name }) => name);
 }
 
 function startRun(cluster: Cluster, task: Task): SnapshotRun {
@@ -69,7 +81,9 @@ function startRun(cluster: Cluster, task: Task): SnapshotRun {
   );
   // A manual snapshot is meant for all destinations, so a destination that is still receiving the previous
   // snapshot counts as failed.
-  const busy = isRequested ? configured.filter((destination) => !wanted.includes(destination)) : [];
+  const skipped = findSkipped(state);
+  const usable = configured.filter(({ storage }) => !skipped.includes(storage.name));
+  const busy = isRequested ? usable.filter((destination) => !wanted.includes(destination)) : [];
   for (const { storage } of busy) errors[storage.name] = stillUploadingError(storage.name);
   // Failed uploads are retried until the next snapshot is due. If an operator is waiting, they are retried
   // for at most a minute.
@@ -137,6 +151,7 @@ async function takeAndDeliver(run: SnapshotRun): Promise<RunResult> {
   const snapshot = await receiving;
   try {
     // As soon as the first destination has stored the snapshot, write its name to Vault for the standbys.
+    // A snapshot without a canary, such as a standby's, is not announced.
     // `lazily` makes sure that this happens only once.
     const announce = lazily(async () => announceSnapshot(cluster, (await snapshot.manifest()).manifest, run));
     const store = async (destination: Destination) => {
@@ -221,7 +236,7 @@ function withProgress(snapshot: ReceivedSnapshot, onProgress: OnProgress): Recei
 }
 
 function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnapshot {
-  const { facts, written, mountsBefore } = prepared;
+  const { facts, written, mountsBefore, leader } = prepared;
   const { clock, node, recipients, destinations, vault } = run.cluster;
   // The time is read before the snapshot is requested, so everything that was written to Vault before it is
   // in the snapshot.
@@ -230,9 +245,9 @@ function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnap
   return {
     name,
     recipients,
-    leastIndex: run.state.vault.index,
+    leastIndex: leader ? leader.appliedIndex : run.state.vault.index,
     sealType: facts.seal_type,
-    open: (readSignal) => vault!.openSnapshot(readSignal),
+    open: (readSignal) => (leader ?? vault!).openSnapshot(readSignal),
     async describe(summary, stored) {
       const mounts = await findMounts(run.cluster, summary, mountsBefore, run.signal);
       const runFacts = {
@@ -243,6 +258,7 @@ function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnap
         taken_at: takenAt.toISOString(),
         gaps: gapsUntil(takenAt, run.state, destinations),
         node,
+        ...(leader && { stands_in_for: toWord(leader.address) }),
       } as const;
       const manifest = makeManifest(runFacts, facts, summary, mounts);
       // If the signing key cannot be read, the snapshot is stored unsigned. That counts as a failure, so the

@@ -85,6 +85,8 @@ const DestinationIdentitySchema = v.object({
    * host's disk, or if it has the setting `write_only`.
    */
   is_per_node: v.boolean(),
+  /** Whether each snapshot there replaces the previous one. */
+  has_static_name: v.optional(v.literal(true)),
   /** When this installation first saw the destination. */
   since: DateString,
 });
@@ -148,6 +150,8 @@ const ScheduleStateSchema = v.object({
 const UploadStateSchema = v.object({
   /** The name of the snapshot that this node has stored last. If a clock was wrong, others can have a later time. */
   latest_upload: v.optional(v.string()),
+  /** The snapshot that this standby has stored last, for as long as it stands in. See `../stand-in.ts`. */
+  stand_in_upload: v.optional(StoredSnapshotSchema),
   /** Why the alias might not be a copy of the latest snapshot that this node has stored. */
   alias_failure: v.optional(FailureSchema),
   /** Which object lock or encryption key is missing from the latest snapshot that this node has stored. */

@@ -6,7 +6,7 @@ import type { SnapshotError } from '../../../errors.ts';
 import { type CatalogMemory, expectedFiles, rememberCatalog, rememberFiles } from '../../catalog/memory.ts';
 import { MAX_SNAPSHOTS } from '../../catalog/read/listing.ts';
 import { takenAt } from '../../snapshot/name.ts';
-import { MAX_CLOCK_SKEW_MS, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
+import { isStandInSnapshot, MAX_CLOCK_SKEW_MS, type StoredSnapshot } from '../../snapshot/stored-snapshot.ts';
 import { isDamage } from '../../storage/snapshots/markers.ts';
 import type { Destination, DestinationListing } from '../cluster.ts';
 import { findLast, isLatestLost } from '../schedule-start.ts';
@@ -34,6 +34,7 @@ export function withUpload(destination: DestinationState, snapshot: StoredSnapsh
     snapshots: [{ ...snapshot, is_own_upload: true as const }, ...otherSnapshots].slice(0, MAX_SNAPSHOTS),
     last: { ...snapshot, from, counts_as_own: true },
     latest_upload: name,
+    ...(isStandInSnapshot(snapshot) && { stand_in_upload: snapshot }),
     replaced_at: isLatestLost({ ...destination, snapshots: otherSnapshots }, new Date(from))
       ? from
       : destination.replaced_at,
@@ -115,6 +116,7 @@ export function applyListing(
   );
   const wasMissing = new Set(destination.missing);
   const hasNewLoss = missing.some((name) => takenAt(name) && !wasMissing.has(name));
+  const storesSnapshots = role !== 'standby' || destination.stand_in_upload !== undefined;
   const listed = {
     ...destination,
     listed_at,
@@ -128,10 +130,10 @@ export function applyListing(
     last: findLast(destination, snapshots, role, now) ?? (folder.staticName ? destination.last : undefined),
     failure: undefined,
     read_failure: readError && toFailure(readError, now, destination.read_failure),
-    // A standby forgets the alias and protection failures from when it was the leader. Only the current
-    // leader stores snapshots, and it reports such failures itself.
-    alias_failure: role === 'standby' ? undefined : destination.alias_failure,
-    protection_failure: role === 'standby' ? undefined : destination.protection_failure,
+    // A standby forgets the alias and protection failures of its earlier snapshots. The node that stores
+    // the snapshots now reports such failures itself.
+    alias_failure: storesSnapshots ? destination.alias_failure : undefined,
+    protection_failure: storesSnapshots ? destination.protection_failure : undefined,
     // A listing that began during an outage can succeed with a retry, so only its end shows that the outage
     // is over.
     reachable_since: destination.failure ? now.toISOString() : (destination.reachable_since ?? listed_at),

@@ -221,6 +221,7 @@ async function refreshDestination(
     ...trackRetain(existing, destination.retain, nowTime),
     location: locateFolder(destination),
     is_per_node: !isListable || (definition.isLocal === true && state.role !== 'watcher'),
+    has_static_name: destination.staticName === undefined ? undefined : true,
   };
   if (listing === undefined) return previous;
   if (listing instanceof SnapshotError) {

@@ -11,6 +11,7 @@ import {
   TOPICS_UNTIL_ACCEPTED,
 } from '../model/simulated-cluster.ts';
 import { hoursAt, STEP_MS } from '../model/time.ts';
+import type { StandIns } from './stand-ins.ts';
 
 interface Alert {
   readonly topic: string;
@@ -68,6 +69,7 @@ const isOutage = (fault: string) => ['refuses', 'hangs', 'down'].includes(fault)
 
 export class Alerts {
   readonly #cluster: SimulatedCluster;
+  readonly #standIns: StandIns;
   /** Alerts that are still firing. */
   readonly #open = new Map<SimulatedHost, Map<string, Alert>>();
   /** When someone was last alerted, by topic and subject. */
@@ -77,7 +79,8 @@ export class Alerts {
   /** When an alert last ended that said that no destination gets snapshots. */
   #resolvedForAllMs = 0;
 
-  constructor(cluster: SimulatedCluster) {
+  constructor(cluster: SimulatedCluster, standIns: StandIns) {
+    this.#standIns = standIns;
     this.#cluster = cluster;
   }
 
@@ -296,14 +299,18 @@ export class Alerts {
     const isOwnProblem = host.isWatcher || isAboutOwnDisk || NODE_TOPICS.includes(topic);
     const knowsLeader =
       shape.hasCanary && host.hasRunUndisturbed(HOUR_MS) && leaderHost.hasRunUndisturbed(HOUR_MS);
-    return knowsLeader && host !== leaderHost && !isOwnProblem;
+    // A stand-in reports for the cluster until the leader's daemon has stored a snapshot again.
+    return knowsLeader && host !== leaderHost && !isOwnProblem && !this.#standIns.mightBeActive(DELAY_MS, host);
   }
 
   /** Returns whether each part of the alert's message is true. */
   #isTrue(host: SimulatedHost, alert: Alert): boolean {
     const { message } = alert;
     const subjects = this.#subjectsOf(host, alert);
-    const recentFaults = this.#cluster.faultsWithin(HOUR_MS, `vault${host.hostIndex}`, ...subjects);
+    // A standby that cannot stand in passes on the error of the leader's Vault.
+    const vaultHosts = message.includes('cannot stand in') ? this.#cluster.hosts : [host];
+    const vaults = vaultHosts.map(({ hostIndex }) => `vault${hostIndex}`);
+    const recentFaults = this.#cluster.faultsWithin(HOUR_MS, ...vaults, ...subjects);
     const isExplained = Object.entries(CAUSES).every(
       ([words, faults]) => !message.includes(words) || faults.some((fault) => recentFaults.includes(fault)),
     );
@@ -367,6 +374,9 @@ export class Alerts {
         // If the destination cannot be listed or read, the hosts use their cached state.
         if ((hasOutage || isUnreadable) && acceptsDoubt) return true;
         return this.#hasMissingSnapshots(host, alert, windowMs);
+      case 'stand_in':
+        if (!acceptsDoubt) return this.#standIns.isCertainlyActive;
+        return hasOutage || isUnreadable || this.#standIns.mightBeActive(windowMs + LISTING_INTERVAL_MS);
       case 'snapshots':
         return this.#lacksNewSnapshot(host, alert, faults, windowMs);
       default:

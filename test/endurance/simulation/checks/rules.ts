@@ -1,6 +1,6 @@
 // Checks the documented guarantees for snapshots, retention and verifications. `Rules` observes all
 // daemons, and passes on what they do to the other checks in this folder: alerts.ts, breaks.ts, deletions.ts,
-// rebuilds.ts and schedule.ts. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
+// rebuilds.ts, schedule.ts and stand-ins.ts. A subject is a bucket or a part of a host: see model/simulated-cluster.ts.
 
 import { DAY_MS, HOUR_MS, MINUTE_MS, WEEK_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
@@ -20,6 +20,7 @@ import { Breaks } from './breaks.ts';
 import { Deletions } from './deletions.ts';
 import { Rebuilds } from './rebuilds.ts';
 import { Schedule } from './schedule.ts';
+import { StandIns } from './stand-ins.ts';
 
 /** The interval of verifications. */
 const VERIFICATION_INTERVAL_MS = 2 * DAY_MS;
@@ -31,6 +32,7 @@ export class Rules implements Observer {
   readonly #breaks: Breaks;
   readonly #rebuilds: Rebuilds;
   readonly #schedule: Schedule;
+  readonly #standIns: StandIns;
   readonly #verifiedMs = new Map<string, number>();
   /** When each bucket was first configured, by its location. */
   readonly #configuredMs = new Map<string, number>();
@@ -41,7 +43,8 @@ export class Rules implements Observer {
 
   constructor(cluster: SimulatedCluster, isVerbose: boolean) {
     this.#cluster = cluster;
-    this.#alerts = new Alerts(cluster);
+    this.#standIns = new StandIns(cluster);
+    this.#alerts = new Alerts(cluster, this.#standIns);
     this.#deletions = new Deletions(cluster);
     this.#breaks = new Breaks(cluster);
     this.#rebuilds = new Rebuilds(cluster);
@@ -67,6 +70,7 @@ export class Rules implements Observer {
     }
     host.expectedAt(destination);
     if (manifest.reason.endsWith('a restore')) this.#onRestoreSnapshot(host.subjectOf(destination), manifest);
+    this.#standIns.onSnapshot(host, destination, manifest);
     this.#schedule.onSnapshot(host, destination, manifest);
     this.#breaks.onSnapshot(host, destination, manifest);
     if (!this.#cluster.shape.isOrdinary) {
@@ -93,6 +97,7 @@ export class Rules implements Observer {
   /** Checks that retention was allowed to delete this snapshot. */
   onDelete(host: SimulatedHost, destination: string, name: string): void {
     const subject = host.subjectOf(destination);
+    this.#standIns.onDelete(host, destination, name);
     this.#deleted.set(subject, { name, atMs: Date.now() });
     const objects = host.objectsAt(destination);
 
@@ -141,6 +146,7 @@ export class Rules implements Observer {
     }
 
     this.#alerts.check();
+    this.#standIns.check(this.#alerts.has('stand_in', ''));
     this.#rebuilds.check();
     for (const node of hosts.filter(({ isRunning, isWatcher }) => isRunning && !isWatcher)) {
       this.#checkSpools(node);
@@ -197,12 +203,15 @@ export class Rules implements Observer {
     ];
     if (this.#cluster.faultsWithin(DAY_MS, `clone ${subject}`).length > 0) return;
     const old = snapshots.filter(({ name, storedMs }) => storedMs < nowMs - DAY_MS && !kept.includes(name));
+    // The snapshots of a stand-in displace none of the leader's.
+    const leaders = snapshots.filter(({ name }) => !this.#cluster.standInNames.has(name));
     const allowed = this.#cluster
       .settingsWithin(DAY_MS)
       .flatMap((own) => this.#cluster.retainHistoryAt(leader, destination).mayObey(own, HOUR_MS))
       .flatMap((settings) => [
         ...keptBy(settings, destination, snapshots),
         ...keptBy(settings, destination, old),
+        ...keptBy(settings, destination, leaders),
         ...this.#breaks.mayKeep(leader, destination, settings),
       ]);
     const extra = old.findLast(({ name }) => !allowed.includes(name));
@@ -217,7 +226,8 @@ export class Rules implements Observer {
     // A missing snapshot leaves the catalog when retention would have deleted it.
     for (const loss of leader.expectedAt(destination)) {
       const isPinned = [...losses, ...pins].some(({ name }) => name === loss.name);
-      const isKept = isPinned || this.#breaks.isAfter(leader, destination, loss.name);
+      const mightBeHeld = leaders.length < snapshots.length;
+      const isKept = isPinned || mightBeHeld || this.#breaks.isAfter(leader, destination, loss.name);
       if (!isKept && loss.endMs < nowMs - DAY_MS && leader.hasRunUndisturbed(DAY_MS / 4, destination))
         this.#cluster.violate(`${subject}: the catalog still expects ${loss.name}`);
     }

@@ -54,6 +54,10 @@ export function randomEvent(random: SeededRandom): string {
     // The daemon starts again after some minutes, or hours.
     `${interruption} ${random.integerBelow(NODE_COUNT + 1)} ${random.integerBelow(10)}`,
     `${interruption} ${random.integerBelow(NODE_COUNT + 1)} ${random.pick([0, 5, 300])}`,
+    // The leader's daemon is killed, and stays away for this many minutes.
+    `abandon ${random.pick([minutes, 480, 900])}`,
+    `abandon ${random.pick([minutes, 480, 900])}`,
+    `break route${hostIndex} blocked ${minutes}`,
     `break ${destination} ${fault} ${minutes}`,
     `break ${destination} ${fault} ${minutes}`,
     `break vault${hostIndex} ${random.pick(['sealed', 'silent', 'stalls'])} ${minutes}`,
@@ -105,6 +109,8 @@ export async function runEvent(event: string, cluster: SimulatedCluster): Promis
     for (const kind of details[1]!.split('+')) await accept(kind, subject, Number(details[0]), cluster);
 
   if (verb === 'break') startFault(subject, details[0]!, ms, cluster);
+  if (verb === 'abandon' && cluster.leaderHost.isRunning)
+    await interruptDaemon('kill', cluster.leaderHost, Number(subject) * MINUTE_MS);
   if (/^(restart|kill|rename|forget)$/.test(verb) && host?.isRunning) await interruptDaemon(verb, host, ms);
 }
 
@@ -194,7 +200,7 @@ export async function reload(hosts: readonly SimulatedHost[], isMistyped: boolea
 
 /** Requests a manual snapshot, and checks that the request ends in time. */
 async function takeSnapshot(event: string, cluster: SimulatedCluster, host: SimulatedHost): Promise<void> {
-  const request = host.call('snapshot');
+  const request = host.call('snapshots');
   const isDone = request.then((error) => {
     cluster.note(`"${event}" ends: ${error ?? 'done'}`);
     return true;

@@ -66,7 +66,10 @@ export function startSimulatedDaemon(
       isOurs: host.cloned === undefined,
       hasArchiveTier: () => cluster.archived.has(location),
       onManifest: (manifest) => observer.onSnapshot(host, destination, manifest),
-      onRetention: () => cluster.retainHistoryAt(host, destination).use(host.appliedSettings),
+      onRetention: () => {
+        // A standby updates the catalog, too, but records no rule.
+        if (!host.hasStoredAsStandby) cluster.retainHistoryAt(host, destination).use(host.appliedSettings);
+      },
       onDelete: (name) => observer.onDelete(host, destination, name),
       isDead: () => isDead,
     };

@@ -46,6 +46,8 @@ export class SimulatedHost {
   isMistyped = false;
   /** When an invalid configuration was last corrected. */
   correctedMs = START_MS;
+  /** Whether this host was a standby when it took its latest snapshot. */
+  hasStoredAsStandby = false;
   /** When the state was last lost. */
   stateLostMs = START_MS;
   startedMs = START_MS;

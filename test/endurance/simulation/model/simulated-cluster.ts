@@ -2,7 +2,7 @@
 // daemons do with this state.
 //
 // A subject is a string that names what a fault or an expectation is about: a bucket (`near` or `far`), or
-// the disk, Vault node or clock of a host (`disk0`, `vault1`, `clock2`).
+// the disk, Vault node or clock of a host, or its route to the leader (`disk0`, `vault1`, `clock2`, `route1`).
 
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
 import type { Catalog } from '../../../../src/core/catalog/catalog.ts';
@@ -124,6 +124,8 @@ export class SimulatedCluster {
   readonly archived = new Set<string>();
   /** Until when the snapshots around a restore are pinned, by name. */
   readonly pinnedUntilMs = new Map<string, number>();
+  /** The names of the snapshots that a standby has taken on its schedule. */
+  readonly standInNames = new Set<string>();
   /** Whether a clone's daemon is running. */
   hasClone = false;
   readonly #retainHistories = new Map<string | Objects, RetainHistory>();

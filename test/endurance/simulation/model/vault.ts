@@ -2,7 +2,7 @@ import { pause } from '../../../../src/base/time/clock.ts';
 import { MINUTE_MS } from '../../../../src/base/units.ts';
 import type { Vault } from '../../../../src/core/vault/vault.ts';
 import { SnapshotError, throwIfAborted } from '../../../../src/errors.ts';
-import { EXAMPLE_FACTS, LEADER, STANDBY } from '../../../support/fakes/fake-vault.ts';
+import { EXAMPLE_FACTS, LEADER, LEADER_ADDRESS, STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { CLUSTER_ID } from '../../../support/fixtures/cluster-fixture.ts';
 import type { SimulatedHost } from './host.ts';
 import type { SimulatedCluster } from './simulated-cluster.ts';
@@ -71,6 +71,14 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
       return (async function* () {
         yield archive;
       })();
+    },
+    async reachLeader(signal) {
+      await respond(signal);
+      if (cluster.faultOf(`route${hostIndex}`))
+        throw new SnapshotError('vault_unreachable', 'connection refused', { subject: 'vault' });
+      const leader = vaultOn(cluster.leaderHost, cluster);
+      await leader.describe(signal);
+      return { address: LEADER_ADDRESS, appliedIndex: contents.index, openSnapshot: leader.openSnapshot };
     },
     close: async () => undefined,
   };

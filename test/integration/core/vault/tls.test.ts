@@ -12,6 +12,8 @@ import type { TlsSettings } from '../../../../src/core/vault/http/tls.ts';
 import { connectLeader } from '../../../../src/core/vault/leader.ts';
 import { type Script, startHttpVault } from '../../../support/fakes/vault/http-vault.ts';
 import {
+  APPROLE,
+  createVaultClientFixture,
   DEFAULT_SETTINGS,
   expectSnapshotError,
   LEADER_STATUS,
@@ -192,6 +194,50 @@ describe('TLS to Vault', () => {
     expect((await expectSnapshotError(readLeader(secure.replace('https:', 'http:'), {}))).code).toBe(
       'vault_unreachable',
     );
+  });
+
+  describe('from a standby to its leader', () => {
+    /** Returns the client of a standby that names this leader. It is reached without TLS, on loopback. */
+    async function createStandbyClient(leader_address: string, tls: Partial<TlsSettings>) {
+      const answers = { 'sys/leader': ok({ ...LEADER_STATUS, is_self: false, leader_address }) };
+      const settings = { ...APPROLE, tls: { ...DEFAULT_SETTINGS.tls, ...tls } };
+      return (await createVaultClientFixture(answers, settings)).client;
+    }
+
+    it.each([
+      ['http://192.0.2.1:8200', {}, 'the token is not sent to another host without TLS'],
+      ['http://127.example.invalid:8200', {}, 'the token is not sent to another host without TLS'],
+      ['https://192.0.2.1:8200', { skip_verify: true }, 'the token is not sent to another host with "tls.skip_verify"'],
+      ['', {}, 'does not name the URL of its leader'],
+    ])('refuses the leader "%s" with %j', async (address, tls, message) => {
+      const client = await createStandbyClient(address, tls);
+      const error = await expectSnapshotError(client.reachLeader(NEVER_ABORTED));
+      expect(error).toMatchObject({ code: 'refused', message: expect.stringContaining(message) });
+    });
+
+    it.each([
+      ['every node has', 'DNS:vault.test'],
+      ['only the standby has', 'IP:127.0.0.1'],
+    ])('verifies the leader if %s the name in server_name', async (_, name) => {
+      const certificate = await ca.issue('leader', { usage: 'server', names: [name] });
+      const address = await startServer(certificate, undefined, () => ok(LEADER_STATUS));
+      const tls = { ca_cert: ca.caFile, server_name: 'vault.test' };
+      const trusting = await createStandbyClient(address, tls);
+      expect(await trusting.reachLeader(NEVER_ABORTED)).toMatchObject({ address, appliedIndex: 7 });
+
+      const distrusting = await createStandbyClient(address, { ...tls, ca_cert: pathOf('other.crt') });
+      expect((await expectSnapshotError(distrusting.reachLeader(NEVER_ABORTED))).code).toBe('vault_tls');
+    });
+
+    it('requests no snapshot from a leader that has become a standby', async () => {
+      const leader = await startHttpVault(({ path }) =>
+        ok(path === 'sys/leader' ? LEADER_STATUS : { initialized: true, sealed: false, standby: true }),
+      );
+      const client = await createStandbyClient(leader.address, {});
+      const { openSnapshot } = await client.reachLeader(NEVER_ABORTED);
+      expect((await expectSnapshotError(openSnapshot(NEVER_ABORTED))).code).toBe('vault_no_leader');
+      expect(leader.requests.map(({ path }) => path)).toEqual(['sys/leader', 'sys/health']);
+    });
   });
 
   it('is still used if a standby names a leader without TLS', async () => {

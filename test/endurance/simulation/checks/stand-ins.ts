@@ -1,0 +1,83 @@
+// A standby stands in while the leader's daemon is stopped, and at no other time. It only adds snapshots, and
+// never without an alert.
+
+import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
+import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
+import type { SimulatedHost } from '../model/host.ts';
+import type { SimulatedCluster } from '../model/simulated-cluster.ts';
+import { hoursAt } from '../model/time.ts';
+
+export class StandIns {
+  readonly #cluster: SimulatedCluster;
+  /** When each host last stored a snapshot as a stand-in. */
+  readonly #stoodInMs = new Map<SimulatedHost, number>();
+  /** When a leader last stored a snapshot in a bucket. */
+  #leaderInBucketMs = 0;
+  /** When a leader last stored a snapshot anywhere. */
+  #leaderAnywhereMs = 0;
+
+  constructor(cluster: SimulatedCluster) {
+    this.#cluster = cluster;
+  }
+
+  onSnapshot(host: SimulatedHost, destination: string, { name, reason, stands_in_for, canary }: Manifest): void {
+    host.hasStoredAsStandby = stands_in_for !== undefined;
+    if (!host.hasStoredAsStandby) {
+      if (reason === 'before a restore') return;
+      this.#leaderAnywhereMs = Date.now();
+      if (destination !== 'disk') this.#leaderInBucketMs = Date.now();
+      return;
+    }
+    if (destination === 'disk' || canary) this.#cluster.violate(`${host.name} does the leader's work for ${name}`);
+    if (reason !== 'schedule') return;
+    this.#stoodInMs.set(host, Date.now());
+    this.#cluster.standInNames.add(name);
+    this.#cluster.note(`  ${host.name} stands in at ${destination}`);
+
+    const calmMs = 2 * this.#cluster.intervalMs(DAY_MS);
+    const isCalm = [host, this.#cluster.leaderHost].every((node) => node.hasRunUndisturbed(calmMs, destination));
+    if (isCalm || this.#cluster.shape.isOrdinary) this.#cluster.violate(`${host.name} stands in for a healthy leader`);
+  }
+
+  onDelete(host: SimulatedHost, destination: string, name: string): void {
+    if (host.hasStoredAsStandby && !host.pruning.has(destination))
+      this.#cluster.violate(`${host.name} deletes ${name} as a standby`);
+  }
+
+  /** Whether a standby, or this one, might have stood in at any time during the last `ms`. */
+  mightBeActive(ms: number, host?: SimulatedHost): boolean {
+    const stoodInMs = host ? (this.#stoodInMs.get(host) ?? 0) : this.#latestMs;
+    return stoodInMs > 0 && (this.#leaderInBucketMs <= stoodInMs || this.#leaderInBucketMs > Date.now() - ms);
+  }
+
+  /** Whether no leader has stored anything since well before the latest snapshot of a stand-in. */
+  get isCertainlyActive(): boolean {
+    return this.#leaderAnywhereMs < this.#latestMs - 2 * this.#cluster.intervalMs(DAY_MS);
+  }
+
+  /** Checks that the buckets get snapshots while the leader's daemon is stopped, and that an alert says so. */
+  check(hasAlert: boolean): void {
+    const { leaderHost, hosts, settings } = this.#cluster;
+    const intervalMs = this.#cluster.intervalMs(DAY_MS);
+    const calmMs = 3 * intervalMs;
+    if (leaderHost.isRunning || Date.now() - leaderHost.stoppedMs < calmMs) return;
+    const buckets = settings.buckets.map(({ name }) => name);
+    const standbys = hosts.filter((host) => host !== leaderHost && !host.isWatcher);
+    const routes = [`vault${leaderHost.hostIndex}`, ...standbys.map(({ hostIndex }) => `route${hostIndex}`)];
+    if (this.#cluster.faultsWithin(calmMs, ...routes).length > 0) return;
+    if (!standbys.every((host) => host.hasRunUndisturbed(calmMs, ...buckets))) return;
+
+    for (const bucket of buckets) {
+      const arrived = [...leaderHost.snapshotsAt(bucket), ...(this.#cluster.lost.get(bucket) ?? [])];
+      const latestMs = Math.max(0, ...arrived.map(({ storedMs }) => storedMs));
+      if (Date.now() - latestMs > 2 * intervalMs + HOUR_MS / 2)
+        this.#cluster.violate(`${bucket}: no standby has stood in since ${hoursAt(latestMs)}`);
+    }
+    if (this.isCertainlyActive && Date.now() - this.#latestMs > HOUR_MS / 2 && !hasAlert)
+      this.#cluster.violate(`a standby has stood in at ${hoursAt(this.#latestMs)} without an alert`);
+  }
+
+  get #latestMs(): number {
+    return Math.max(0, ...this.#stoodInMs.values());
+  }
+}

@@ -21,6 +21,7 @@ import { tickAfter } from '../due.ts';
 import { gapsUntil } from '../gaps.ts';
 import { findMounts } from '../mounts.ts';
 import { acceptsStandbys, standInDueAt } from '../stand-in.ts';
+import type { ClusterState } from '../state/cluster-state.ts';
 import { deliver, type SnapshotRun, type StoredCopy } from './deliver.ts';
 import type { Job, Task } from './job.ts';
 import { type PreparedRun, prepare } from './prepare.ts';

@@ -132,7 +132,8 @@ function explainNoSnapshot(walk: TimelineWalk): SnapshotError {
   const { snapshot, before } = walk.request;
   const when = before ? ` before ${formatTime(before)}` : '';
   const fact = snapshot ? 'no destination has this snapshot' : `no snapshot found${when}`;
+  const fileHint = snapshot ? `. For a file, write ./${snapshot}` : '';
   return new SnapshotError('not_found', fact, {
-    advice: 'run "vault-snapshotd list" to see which snapshots exist. For a file, write ./FILE',
+    advice: `run "vault-snapshotd list" to see which snapshots exist${fileHint}`,
   });
 }

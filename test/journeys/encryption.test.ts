@@ -1,4 +1,4 @@
-import { readdir, readFile, writeFile } from 'node:fs/promises';
+import { readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { generateX25519Identity, identityToRecipient } from 'age-encryption';
 import { expect, it, onTestFinished, vi } from 'vitest';
@@ -12,6 +12,8 @@ import {
   secretOf,
 } from '../support/fixtures/recovery-fixture.ts';
 import { scratchDirectory } from '../support/helpers/scratch.ts';
+import { until } from '../support/helpers/wait.ts';
+import { TESTED_PROGRAM } from '../support/servers/install/binaries.ts';
 import { vaultForTest } from '../support/servers/vault/vault-for-test.ts';
 
 const GZIP_MAGIC = Buffer.of(0x1f, 0x8b);
@@ -68,6 +70,35 @@ it('recovers and restores from an encrypted, signed snapshot with the second key
   expect(await findPlain()).toEqual([]);
   const forSecondKey = Array(2).fill({ recipients: [encrypt[1]], signature: expect.anything() });
   expect(await readManifests(fixture)).toMatchObject([...forBothKeys, ...forSecondKey]);
+});
+
+it("downloads an encrypted, signed snapshot without unseal keys, and the server's own CLI restores it", async () => {
+  const vault = await vaultForTest();
+  const identity = await generateX25519Identity();
+  const fixture = await createRecoveryFixture(vault, { identity });
+  const encrypt = [await identityToRecipient(identity)];
+  await configureDaemon(fixture, { encrypt, signing_key: await createSigningKey() });
+  await mountSecret(vault);
+  await vault.write('app/secret', { value: 'first' });
+  const name = await fixture.take();
+  await vault.write('app/secret', { value: 'second' });
+
+  await configureDaemon(fixture, { addr: 'http://127.0.0.1:1' });
+  await rm(join(fixture.directory, 'keys'));
+  const file = join(await scratchDirectory(), 'vault.snap');
+  const download = (config: string) => fixture.call(['download', file, '--json', '--config', config]);
+  // The daemon's configuration lacks the secret key.
+  expect((await download(join(fixture.directory, 'snapshot.json'))).problems).toMatchObject([
+    { code: 'no_identity' },
+  ]);
+  const output = await download(fixture.config);
+  expect(output).toMatchObject({ code: 0, rows: [{ name, signature: 'valid' }], problems: [] });
+  expect(await fixture.logged()).toMatch(new RegExp(`^ada downloads ${name} of \\S+ to ${file}\n$`));
+
+  const [program, ...args] = /"(.+)"/.exec(String(output.summary))?.[1]?.split(' ') ?? [];
+  expect(program).toBe(TESTED_PROGRAM);
+  await vault.cli(args);
+  await until('the restored secret', async () => (await secretOf(vault)) === 'first');
 });
 
 /** Changes the daemon's configuration, which is the base of the one for recoveries. */

@@ -11,8 +11,9 @@ import { startProgram } from '../support/program/program.ts';
 
 const { vault, role } = await sharedVault();
 
-it('backs up, checks, verifies and alerts without any code for recoveries', async () => {
-  const script = join(await scratchDirectory(), 'main.cjs');
+it('backs up, checks, verifies, downloads and alerts without any code for recoveries', async () => {
+  const directory = await scratchDirectory();
+  const script = join(directory, 'main.cjs');
   const metafiles = await bundle(script, { withoutRecovery: true });
   const sources = metafiles.flatMap(({ inputs }) => Object.keys(inputs));
   expect(sources).toContain('src/core/cluster/loop.ts');
@@ -31,7 +32,7 @@ it('backs up, checks, verifies and alerts without any code for recoveries', asyn
 
   await start().line(/run done/);
   expect(await snapshotsIn(destination)).toHaveLength(1);
-  for (const args of [['verify'], ['check', '--send-alert']]) {
+  for (const args of [['verify'], ['download', join(directory, 'vault.snap')], ['check', '--send-alert']]) {
     const { code, stdout, stderr } = await start(...args).ended;
     expect(code, stdout + stderr).toBe(0);
   }

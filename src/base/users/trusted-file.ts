@@ -14,12 +14,12 @@
 // - `walk-path.ts` follows a path link by link, and `accounts.ts` looks up users and groups.
 
 import type { Stats } from 'node:fs';
-import { access, constants, open, readFile } from 'node:fs/promises';
+import { access, constants, type FileHandle, open, readFile } from 'node:fs/promises';
 import { isFileSystemError } from '../file-system.ts';
 import type { Host } from '../host.ts';
 import { hasPrivateGroup, type User } from './accounts.ts';
 import { findOwnerWithGroup, findWriter, isRootProcess } from './path-owner.ts';
-import { openWithoutLinks, type PathStep, walkPath } from './walk-path.ts';
+import { ONLY_AS_PATH, openWithoutLinks, type PathStep, walkPath } from './walk-path.ts';
 
 /** The users whose files are trusted. */
 export type TrustedUsers = { readonly ids: ReadonlySet<number>; readonly isInPod: boolean } | 'everyone';
@@ -107,6 +107,18 @@ export async function readRegularFile(path: string, maxBytes = MAX_FILE_BYTES): 
   if (foreignLink) throw new Error(`root does not follow another user's link: ${foreignLink.path}`);
   requireRegularFile(stats, maxBytes);
   return await file.readFile();
+}
+
+/** Opens a directory, whoever owns it. Throws `UntrustedFile` if another user's link leads there. */
+export async function openTrustedDirectory(
+  path: string,
+  trustedIds: ReadonlySet<number>,
+): Promise<FileHandle> {
+  const { realPath, links } = await resolveLinks(path);
+  const foreign = links.find(({ stats }) => !trustedIds.has(stats.uid));
+  if (foreign)
+    throw new UntrustedFile(foreign.path, foreign.stats, 'owner', await findOwnerWithGroup(foreign.stats));
+  return await openWithoutLinks(realPath, ONLY_AS_PATH | constants.O_DIRECTORY);
 }
 
 type Link = Pick<PathStep, 'path'> & { readonly stats: Stats };

@@ -21,10 +21,10 @@ export interface LeftoverOwner {
 }
 
 /**
- * `partial` is an unfinished upload to a directory, `spool` a download from Vault, and `drill` the directory
- * of an isolated server.
+ * `partial` is an unfinished upload to a directory, `spool` a download from Vault, `drill` the directory
+ * of an isolated server, and `download` the unfinished file of that command.
  */
-type LeftoverKind = 'partial' | 'spool' | 'drill';
+type LeftoverKind = 'partial' | 'spool' | 'drill' | 'download';
 
 export interface Processes {
   /** This process. */
@@ -44,7 +44,7 @@ export function processesOf(host: Host): Processes {
  */
 export const ABANDONED_AFTER_MS = DAY_MS;
 
-const LEFTOVER_NAME = /^\.(partial|spool|drill)-(.+)-(\d+)-(\d+)-[0-9a-f]{16}$/;
+const LEFTOVER_NAME = /^\.(partial|spool|drill|download)-(.+)-(\d+)-(\d+)-[0-9a-f]{16}$/;
 
 /**
  * The name begins with a dot. No object key begins with a dot, so listings of a destination omit the file.

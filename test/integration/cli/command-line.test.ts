@@ -17,7 +17,7 @@ import { runInProcess } from '../../support/program/in-process.ts';
 import { readSources, withoutComments } from '../../support/repository/source-tree.ts';
 
 const COMMAND_NAMES =
-  'status list verify check recover restore bootstrap drill snapshot copy prune emergency-kit init watch keygen';
+  'status list verify check recover restore bootstrap drill snapshot download copy prune emergency-kit init watch keygen';
 
 describe('help', () => {
   it.each([['help'], ['--help'], ['-h']])('%s fits on one screen and lists every command', async (flag) => {

@@ -20,6 +20,7 @@ it.each([
   'diff 1d',
   'emergency-kit kit.json',
   'verify --keys -',
+  'download vault.snap',
 ])('refuses "%s" before any question or request if others can write to the configuration', async (command) => {
   const vault = await startFakeLeader();
   const { config } = await createCliFixture({ settings: { addr: vault.address } });

@@ -1,4 +1,4 @@
-import { mkdir, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import {
@@ -45,6 +45,24 @@ describe('a full disk', () => {
     });
     expect(await listTree(disk)).toEqual([]);
     await expectCompleteSnapshots(fixture.destination);
+  });
+
+  it('makes "download" fail without leaving a file, unless only the spool is there', async () => {
+    const disk = await smallDisk(TINY_DISK_BYTES);
+    const fixture = await createProgramFixture(vault.address, role);
+    await runOnce(fixture);
+    await fillUp(disk);
+    const file = join(disk, 'vault.snap');
+    expect(await runProgram(['download', file, '--config', fixture.config])).toMatchObject({
+      code: 74,
+      stderr: expect.stringContaining(`${file}: the disk is almost full`),
+    });
+    expect(await readdir(disk)).toEqual(['ballast']);
+
+    await fixture.configure({ spool_path: join(disk, 'state') });
+    const elsewhere = join(fixture.directory, 'vault.snap');
+    const { code, stderr } = await runProgram(['download', elsewhere, '--config', fixture.config]);
+    expect(code, stderr).toBe(0);
   });
 
   it('leaves a complete snapshot if only the manifest does not fit', async () => {

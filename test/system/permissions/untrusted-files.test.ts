@@ -205,6 +205,44 @@ for (;;) for (const name of ['roots.json', 'own.json']) {
   });
 });
 
+describe('"download"', () => {
+  async function createDownload() {
+    const fixture = await createFixture();
+    const { home, vault, destination, write, run } = fixture;
+    const settings = { addr: vault.address, token: 'x', spool_path: join(home, 'state'), ...destination };
+    const config = await write('root.json', settings, 0o600);
+    await run('--once', config);
+    const download = (file: string, env?: NodeJS.ProcessEnv) => run(`download ${file}`, config, env);
+    return { ...fixture, download };
+  }
+
+  it('gives the file to the caller of sudo, but only in their own directory', async () => {
+    const { home, theirs, download } = await createDownload();
+    const sudo = { SUDO_UID: String(OTHER_USER) };
+    for (const [file, env, uid] of [
+      [join(theirs, 'with-sudo.snap'), sudo, OTHER_USER],
+      [join(theirs, 'without-sudo.snap'), {}, 0],
+      [join(home, 'with-sudo.snap'), sudo, 0],
+    ] as const) {
+      expect(await download(file, env)).toContain('Saved a verified snapshot');
+      expect(await stat(file)).toMatchObject({ uid, mode: 0o100600 });
+    }
+  });
+
+  it("does not follow another user's link to a directory or a file", async () => {
+    const { home, link, download } = await createDownload();
+    const closed = join(home, 'private');
+    await mkdir(closed, { mode: 0o700 });
+    const directory = await link(closed, 'theirs/directory');
+    expect(await download(join(directory, 'vault.snap'))).toContain(
+      `root does not follow another user's link: ${directory}`,
+    );
+    const file = await link(join(closed, 'vault.snap'), 'theirs/vault.snap');
+    expect(await download(file)).toContain(`${file}: already exists`);
+    expect(await readdir(closed)).toEqual([]);
+  });
+});
+
 describe('a command that handles keys', () => {
   const refusal = (path: string) => `${path}: not trusted, because ${OWNED_BY_OTHER_USER}`;
 

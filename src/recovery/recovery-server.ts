@@ -25,6 +25,7 @@ import {
   toExpectedError,
 } from '../errors.ts';
 import type { Snapshot } from '../selection/read-snapshot.ts';
+import * as recoveryApi from './recovery-api.ts';
 import { replaceRecords } from './sandbox/replace-records.ts';
 
 /** Unsealing and generating a root token get this much time, because they can be slow after a restore. */
@@ -280,13 +281,16 @@ export class RecoveryServer {
   }
 
   async #enterKeys(keys: readonly Secret[]): Promise<UnsealOutcome> {
-    const { t: threshold } = await this.run({ ...api.resetUnsealing(), timeoutMs: SLOW_REQUEST_TIMEOUT_MS });
+    const { t: threshold } = await this.run({
+      ...recoveryApi.resetUnsealing(),
+      timeoutMs: SLOW_REQUEST_TIMEOUT_MS,
+    });
     const neededKeys = keys.slice(0, threshold);
     let enteredCount = 0;
     try {
       for (const key of neededKeys) {
         enteredCount++;
-        const command = { ...api.enterUnsealKey(key), timeoutMs: SLOW_REQUEST_TIMEOUT_MS };
+        const command = { ...recoveryApi.enterUnsealKey(key), timeoutMs: SLOW_REQUEST_TIMEOUT_MS };
         const { sealed, progress } = await this.run(command);
         if (!sealed) return 'unsealed';
         if (progress !== enteredCount) return 'unknown';
@@ -372,7 +376,7 @@ export class RecoveryServer {
 
   /** Generates a root token from the keys. The token never expires, so only call this on isolated servers. */
   async makeRootToken(keys: readonly Secret[]): Promise<Secret> {
-    const start = { ...api.startRootGeneration(), timeoutMs: SLOW_REQUEST_TIMEOUT_MS };
+    const start = { ...recoveryApi.startRootGeneration(), timeoutMs: SLOW_REQUEST_TIMEOUT_MS };
     const { nonce, otp, required } = await this.run(start);
     // Keys can only be missing here with auto-unseal, so the message calls them "recovery keys". A server
     // with Shamir keys would not have been unsealed with too few keys.
@@ -381,7 +385,10 @@ export class RecoveryServer {
 
     let encodedToken = '';
     for (const key of keys.slice(0, required)) {
-      const update = { ...api.continueRootGeneration(key, nonce), timeoutMs: SLOW_REQUEST_TIMEOUT_MS };
+      const update = {
+        ...recoveryApi.continueRootGeneration(key, nonce),
+        timeoutMs: SLOW_REQUEST_TIMEOUT_MS,
+      };
       const response = await this.run(update).catch((error: unknown) => {
         if (toExpectedError(error, this.signal).httpStatus !== 400) throw error;
         throw this.makeError('wrong_unseal_keys', 'rejected these keys');

@@ -19,6 +19,7 @@ import * as api from '../../core/vault/api.ts';
 import { hasCondition } from '../../core/vault/errors.ts';
 import { ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
+import * as recoveryApi from '../recovery-api.ts';
 import {
   extraTimeMsFor,
   findSourceVersions,
@@ -280,7 +281,11 @@ async function initializeServer(
   // Request the same number of keys and the same threshold as the snapshot has, because the server keeps
   // using these numbers after the restore, until it is restarted.
   const { type, shares = 1, threshold = 1 } = seal ?? {};
-  const command = api.initialize(type === 'shamir' ? 'unseal keys' : 'recovery keys', shares, threshold);
+  const command = recoveryApi.initialize(
+    type === 'shamir' ? 'unseal keys' : 'recovery keys',
+    shares,
+    threshold,
+  );
   await forgetSentSnapshot(progressPath);
   await createProgressFile(progressPath);
 
@@ -368,7 +373,7 @@ async function awaitJoiningPeers({ server, peers }: Nodes, { seal }: Snapshot, t
   const trackAlone = trackDuration(systemClock);
   const check = async () => {
     const leader = await findLeadingNode(server, peers);
-    const members = (await leader.run({ ...api.raftConfiguration(), token })).data.config.servers;
+    const members = (await leader.run({ ...recoveryApi.raftConfiguration(), token })).data.config.servers;
     if (members.length > expectedCount)
       throw server.makeError('refused', 'the cluster has other nodes', advice);
     if (members.length === expectedCount && members.every(({ voter }) => voter)) return 'all have joined';

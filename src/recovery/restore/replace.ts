@@ -19,6 +19,7 @@ import { hasCode, SnapshotError, toExpectedError, toSnapshotError } from '../../
 import { withCanaryAccess } from '../../selection/live-canary.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
+import * as recoveryApi from '../recovery-api.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { findEngine } from '../secrets/kv.ts';
 import type { RestoreTarget } from './target.ts';
@@ -39,7 +40,10 @@ const PROOF_TOKEN_TTL = '6h';
  * without the "default" policy. It also outlives the operator's token, which might expire during the restore.
  */
 export async function createProofToken({ server, token }: RestoreTarget): Promise<ProofToken> {
-  const { wrap_info: wrapping } = await server.run({ ...api.wrapRaftConfiguration(PROOF_TOKEN_TTL), token });
+  const { wrap_info: wrapping } = await server.run({
+    ...recoveryApi.wrapRaftConfiguration(PROOF_TOKEN_TTL),
+    token,
+  });
   const proof = {
     token: new Secret(wrapping.token),
     accessor: wrapping.accessor,

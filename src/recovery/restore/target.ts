@@ -27,6 +27,7 @@ import { hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../erro
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { openBarrier } from '../barrier/barrier.ts';
 import type { Recovery } from '../recovery.ts';
+import * as recoveryApi from '../recovery-api.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
 import { splitHostPort } from '../sandbox/isolation.ts';
 
@@ -61,7 +62,7 @@ export async function inspectTarget(
     throw server.makeError('vault_denied', DENIED_LOOKUP, 'check "addr", then log in');
 
   const { appliedIndex } = await findLeader([server.server], systemClock, server.signal);
-  const nodes = (await run(api.raftConfiguration())).data.config.servers;
+  const nodes = (await run(recoveryApi.raftConfiguration())).data.config.servers;
   const unhealthyNodes = nodes.length === 1 ? [] : await findUnhealthyNodes(nodes, run, recovery);
   const healthyCount = nodes.length - (unhealthyNodes?.length ?? 0);
   const nodeUrls = await ignoreCodes(findNodeUrls(healthyCount, run, recovery), 'vault_denied');
@@ -82,7 +83,7 @@ export async function inspectTarget(
  * Returns the node's host name, or its ID if it only has an IP address. The host name is preferred because in
  * Kubernetes, node IDs are often random, while the host name contains the name of the pod.
  */
-function nameOfNode({ node_id: id, address }: api.RaftNode): string {
+function nameOfNode({ node_id: id, address }: recoveryApi.RaftNode): string {
   const { host } = splitHostPort(address);
   return isIP(host) === 0 ? host : id;
 }
@@ -95,13 +96,13 @@ const HEALTH_TIMEOUT_SECONDS = 30;
  * undefined if the token has no permission to read their health.
  */
 async function findUnhealthyNodes(
-  nodes: readonly api.RaftNode[],
+  nodes: readonly recoveryApi.RaftNode[],
   run: RunCommand,
   { print, signal }: Recovery,
 ): Promise<readonly string[] | undefined> {
   try {
     for (let seconds = 0; ; seconds++) {
-      const { data } = await run(api.autopilotState());
+      const { data } = await run(recoveryApi.autopilotState());
       const healthyIds = Object.values(data.servers).flatMap((state) => (state.healthy ? state.id : []));
       const unhealthy = nodes.filter((node) => !healthyIds.includes(node.node_id)).map(nameOfNode);
       if (unhealthy.length === 0 || seconds === HEALTH_TIMEOUT_SECONDS) return unhealthy;
@@ -131,7 +132,7 @@ async function findNodeUrls(
 ): Promise<readonly string[]> {
   let urls: readonly string[] = [];
   const readUrls = async () => {
-    const { nodes } = await run(api.haStatus());
+    const { nodes } = await run(recoveryApi.haStatus());
     urls = nodes.map((node) => node.api_address).filter((url) => url !== '');
     return nodes.length >= expectedCount ? 'complete' : undefined;
   };

@@ -78,7 +78,7 @@ const INTERFACES = [
   '(base|core/snapshot)/.+',
   'configuration/(load|local-secrets|keys/(formats|keys|retention|key-definition))',
   'core/catalog/.+',
-  'recovery/barrier/secret-reader',
+  'recovery/(barrier/secret-reader|recovery-api)',
   'core/cluster/due',
   'monitoring/(problems/(notes|problems|reporter)|metrics|page/page|status)',
 ].map((path) => new RegExp(`^src/${path}\\.ts$`));

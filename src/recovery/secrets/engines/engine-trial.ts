@@ -15,6 +15,7 @@ import { getData } from '../../../core/vault/kv-access.ts';
 import { ignoreCodes, SnapshotError, toExpectedError } from '../../../errors.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import type { Recovery } from '../../recovery.ts';
+import * as recoveryApi from '../../recovery-api.ts';
 import { isOlderVersion, type RecoveryServer } from '../../recovery-server.ts';
 import { withEmptyServer } from '../../sandbox/sandbox.ts';
 import type { LiveCluster } from '../live-cluster.ts';
@@ -71,7 +72,10 @@ export async function rehearseEngines(
  * leaves on disk is unreadable.
  */
 async function initialize(server: RecoveryServer, program: string): Promise<LiveCluster> {
-  const keys = await server.run({ ...api.initialize('unseal keys', 1, 1), timeoutMs: ENGINE_TIMEOUT_MS });
+  const keys = await server.run({
+    ...recoveryApi.initialize('unseal keys', 1, 1),
+    timeoutMs: ENGINE_TIMEOUT_MS,
+  });
   const unsealKeys = keys.keys_base64.map((key) => new Secret(key));
   const notReady = () => server.makeError('failed', 'not ready after initialization');
   await server.awaitUnseal(unsealKeys, ENGINE_TIMEOUT_MS, notReady);

@@ -14,6 +14,7 @@ import type { VaultRequest } from '../../../core/vault/http/server.ts';
 import { getData, getParsed, type KvAccess } from '../../../core/vault/kv-access.ts';
 import { toSnapshotError } from '../../../errors.ts';
 import type { Mount } from '../../barrier/mount-table.ts';
+import * as recoveryApi from '../../recovery-api.ts';
 import type { Caveat } from '../difference.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import {
@@ -178,7 +179,7 @@ async function refreshStandbys(
       namespace,
       body: { description },
     });
-    const { nodes } = await server.run({ ...api.haStatus(), token });
+    const { nodes } = await server.run({ ...recoveryApi.haStatus(), token });
     // The list of nodes should at least contain the leader. If it is empty, the standbys are unknown and
     // cannot be checked.
     if (nodes.length === 0) return 'unknown';

@@ -7,6 +7,7 @@ import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { Secret } from '../../../../src/base/secret.ts';
 import * as api from '../../../../src/core/vault/api.ts';
 import { type Command, connect } from '../../../../src/core/vault/http/server.ts';
+import * as recoveryApi from '../../../../src/recovery/recovery-api.ts';
 import { useFakeTimeouts } from '../../../support/fakes/fake-timeouts.ts';
 import {
   type FakeServer,
@@ -191,10 +192,14 @@ describe('a command', () => {
     ],
     ['sys/mounts: invalid response: "data"', api.mounts(''), { data: { [TOKEN]: TOKEN } }],
     ['sys/namespaces: invalid response: "data.keys"', api.namespaces(), { data: { keys: TOKEN } }],
-    ['sys/storage/raft/configuration: invalid response: "data"', api.raftConfiguration(), { data: null }],
+    [
+      'sys/storage/raft/configuration: invalid response: "data"',
+      recoveryApi.raftConfiguration(),
+      { data: null },
+    ],
     [
       'sys/init: invalid response: "root_token"',
-      api.initialize('unseal keys', 1, 1),
+      recoveryApi.initialize('unseal keys', 1, 1),
       { keys_base64: [TOKEN] },
     ],
   ])('names the endpoint and the field, but no value: %s', async (message, command, response) => {
@@ -263,7 +268,7 @@ describe('a connection', () => {
       response.end(JSON.stringify(SEAL_STATUS)),
     );
     await send();
-    await vault.run(api.enterUnsealKey(new Secret('key')), NEVER_ABORTED);
+    await vault.run(recoveryApi.enterUnsealKey(new Secret('key')), NEVER_ABORTED);
     expect(requests).toEqual(['GET 1', 'PUT 2']);
   });
 

@@ -114,7 +114,7 @@ async function checkContents(
   const { snapshots, count, catalog, readError } = await readView(destination, context, signal);
   const [latest] = snapshots;
   await refuseOtherCluster(cluster, storage.name, latest && clusterIdOf(latest), signal);
-  return { listed: { name: storage.name, snapshots, count, catalog }, readError };
+  return { listed: { name: storage.name, snapshots, count, catalog, read_failure: readError }, readError };
 }
 
 /**

@@ -380,6 +380,25 @@ describe('prune', () => {
     expect(stored).not.toContain(nameHoursAgo(3));
   });
 
+  it('deletes nothing without a usable catalog, and gives the same advice as "check"', async () => {
+    const vault = await startFakeLeader();
+    const settings = { addr: vault.address, retain: 1 };
+    const fixture = await createCliFixture({ destinations: ['a', 'b'], settings });
+    for (const hours of HOURS_AGO) await fixture.put(hours);
+    await writeFile(join(fixture.folderOf('b'), 'manifests', 'catalog-0000000001.json'), '{}');
+
+    for (const command of ['check', 'prune']) {
+      const { stdout } = await fixture.call([command]);
+      expect(stdout).toContain(
+        'retention is paused, so the destination will fill up: cannot use the catalog',
+      );
+      expect(stdout).toContain(
+        'find out who can write there, and run "vault-snapshotd accept missing --destination b"',
+      );
+    }
+    expect(await fixture.stored('b')).toHaveLength(4);
+  });
+
   it('deletes nothing while the cluster ID is unknown', async () => {
     const fixture = await createCliFixture({ destinations: ['a', 'b'], settings: { retain: 2 } });
     for (const hours of HOURS_AGO) await fixture.put(hours);

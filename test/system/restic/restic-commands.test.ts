@@ -1,11 +1,12 @@
 // Tests the built program with a real restic repository as its only destination.
 
 import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, it } from 'vitest';
-import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
+import { createSigningKey, ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { startFakeLeader } from '../../support/fixtures/cli-fixture.ts';
 import { createProgramFixture } from '../../support/fixtures/program-fixture.ts';
 import { STANDBY_RESPONSES } from '../../support/fixtures/vault-client-fixture.ts';
@@ -58,7 +59,8 @@ exec restic "$@"
   await writeFile(binary, script, { mode: 0o700 });
   await writeFile(fault, '');
   const restic_storage = { repository, binary, password: REPOSITORY_PASSWORD };
-  const host = await ProgramHost.create(await vaultForTest(), { restic_storage, retain: 1 });
+  const vault = await vaultForTest();
+  const host = await ProgramHost.create(vault, { restic_storage, retain: 1 });
   host.variables = { PATH: process.env.PATH ?? '' };
   const message = expect.stringMatching(/pruning the repository has failed: .*out of memory/);
 
@@ -72,6 +74,17 @@ exec restic "$@"
   expect((await host.run('prune')).problems).toMatchObject([{ destination: 'restic', message }]);
 
   await rm(fault);
+  // A host with a signing key cannot use the unsigned catalog, so it must not prune the repository.
+  const otherHost = await ProgramHost.create(vault, {
+    restic_storage,
+    signing_key: await createSigningKey(),
+  });
+  otherHost.variables = host.variables;
+  expect((await otherHost.run('prune')).problems).toMatchObject([
+    { message: expect.stringContaining('cannot use the catalog') },
+  ]);
+  expect(existsSync(prunes)).toBe(false);
+
   expect((await host.run('prune')).code).toBe(0);
   expect(await readFile(prunes, 'utf8')).toBe('pruned\n');
   host.startDaemon();
@@ -97,7 +110,8 @@ it('reports a wrong password on a standby', async () => {
   await makeRepository(repository);
   const { address: addr } = await startFakeLeader(STANDBY_RESPONSES);
   const restic_storage = { repository, password: 'battery' };
-  const host = await ProgramHost.create(await vaultForTest(), { addr, restic_storage });
+  const vault = await vaultForTest();
+  const host = await ProgramHost.create(vault, { addr, restic_storage });
   const daemon = host.startDaemon();
 
   const status = await host.untilStatus('a problem', ({ problems }) => problems.length > 0);

@@ -1,6 +1,7 @@
 // This folder reads a destination, and never writes to it. This file makes a view from a listing (`listing.ts`,
 // `snapshot-metadata.ts`) and the catalog (`read-catalog.ts`). Retention also needs `inspect-new-files.ts`.
 
+import { toShellWord } from '../../../base/text/shell-word.ts';
 import { type Advice, advise, cli, formatMessage, hasCode, type SnapshotError } from '../../../errors.ts';
 import { INACCESSIBLE_FILE_CODES, isInFuture, lacksManifest } from '../../snapshot/stored-snapshot.ts';
 import type { SnapshotFolder } from '../../storage/snapshots/folder.ts';
@@ -82,10 +83,11 @@ function findReadError(
   const latest = snapshots.find((snapshot) => !lacksManifest(snapshot) && !isInFuture(snapshot, now));
   const error = reading.result === 'unreadable' ? reading.error : latest && denied.get(latest.name);
   if (!error) return undefined;
+  const acceptCommand = cli(`accept missing --destination ${toShellWord(storage.name)}`);
   if (error.code !== 'storage_denied')
     return error.reworded({
       message: `cannot use the catalog: ${formatMessage(error, storage.name)}`,
-      advice: isDamagedCatalog(error) ? adviseNewCatalog(cli('accept missing')) : error.parts.advice,
+      advice: isDamagedCatalog(error) ? adviseNewCatalog(acceptCommand) : error.parts.advice,
     });
   const permission = storage.readPermission;
   return error.reworded({
@@ -101,5 +103,5 @@ export function isDamagedCatalog({ code }: Pick<SnapshotError, 'code'>): boolean
 
 export function adviseNewCatalog(acceptCommand: Advice): Advice {
   return advise`if "public_key" and "cluster.name" are correct on this host, the catalog is damaged or forged:
-    run ${acceptCommand} to begin a new one`;
+    find out who can write there, and run ${acceptCommand} to begin a new one`;
 }

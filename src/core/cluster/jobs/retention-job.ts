@@ -58,6 +58,7 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
           // separate alerts. The other reasons for a pause have the code `refused`. Fail the job then, so that
           // they cause one, too.
           if (pauseReason.code === 'refused') throw pauseReason;
+          return;
         }
         // With `--once`, an external timer starts the next run, so `due_at` says nothing about when that is.
         const now = clock.now();
@@ -72,7 +73,7 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
 /**
  * Frees the space of deleted snapshots in a restic repository, and does nothing at other destinations.
  * Pruning locks the repository, so it must end before the next snapshot is due. Until it has succeeded, each
- * run of the job retries it, even if that run deletes nothing.
+ * run of the job retries it, even if that run deletes nothing, unless retention is paused.
  */
 async function reclaim(storage: Storage, remainingMs: number, log: Log, task: Task): Promise<void> {
   const advice =

@@ -3,7 +3,7 @@
 
 import { averageIntervalMs } from '../../../base/time/schedule.ts';
 import { DAY_MS, formatBytes, formatCount, HOUR_MS } from '../../../base/units.ts';
-import { keepsEverything, type RetentionPolicy } from '../../../configuration/keys/retention.ts';
+import { KEEP_ALL, keepsEverything, type RetentionPolicy } from '../../../configuration/keys/retention.ts';
 import type { SnapshotError } from '../../../errors.ts';
 import { findPolicy } from '../../catalog/retention/recorded-retain.ts';
 import { actualIntervalMs } from '../../catalog/retention/rules.ts';
@@ -42,6 +42,7 @@ export function forecastGrowth(space: Space, { destinations, listed, spaces, now
       snapshots = [],
       count = snapshots.length,
       catalog,
+      read_failure,
     } = listed.find(({ name }) => name === storage.name) ?? {};
     const everyMs = actualIntervalMs(averageIntervalMs(rule, now), snapshots, now);
     const maxCount = Math.ceil(expiresAfterMs / everyMs);
@@ -59,7 +60,9 @@ export function forecastGrowth(space: Space, { destinations, listed, spaces, now
     // A lower `retain` has to wait, and the disk can fill in the meantime.
     const { policy, until } = findPolicy({ retain, catalog }, now);
     const waitingRuns = until ? Math.ceil((Date.parse(until) - now.getTime()) / everyMs) : 0;
-    soon += Math.max(countAddedIn(runs, retain), countAddedIn(Math.min(runs, waitingRuns), policy));
+    // Retention deletes nothing while the catalog is unreadable.
+    const countAddedSoon = countAddedIn(runs, read_failure ? KEEP_ALL : retain);
+    soon += Math.max(countAddedSoon, countAddedIn(Math.min(runs, waitingRuns), policy));
     eventually += countAdded(retain, Number.POSITIVE_INFINITY);
   }
   return { soon, eventually };

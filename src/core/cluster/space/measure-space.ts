@@ -24,6 +24,8 @@ export interface ListedDestination {
   /** How many there are, if `snapshots` only has the latest. */
   readonly count?: number;
   readonly catalog?: Catalog | undefined;
+  /** Why the catalog cannot be read. Retention deletes nothing then. */
+  readonly read_failure?: Pick<SnapshotError, 'code'> | undefined;
 }
 
 /** Returns the size of the latest snapshot at any destination. Forecasts use it. */

@@ -7,6 +7,7 @@ import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
 import type { Destination } from '../../../../src/core/cluster/cluster.ts';
 import { retentionJob } from '../../../../src/core/cluster/jobs/retention-job.ts';
 import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
+import { SnapshotError } from '../../../../src/errors.ts';
 import { FakeClock } from '../../../support/fakes/fake-clock.ts';
 import { STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
@@ -33,7 +34,7 @@ async function createFixture({ everyMs, reason }: History, settings: Partial<Des
   local.measureDisk = async () => disk;
   for (let age = 1; age <= 10; age++)
     addSnapshot(local, new Date(clock.now().getTime() - age * everyMs), { reason });
-  return { disk, fixture: await createClusterFixture([destinationOf(local, settings)], { clock }) };
+  return { disk, local, fixture: await createClusterFixture([destinationOf(local, settings)], { clock }) };
 }
 
 /** Returns the same node after a reload with `retain: last`. */
@@ -75,6 +76,18 @@ it('does not warn if the space lasts until a lower "retain" applies', async () =
   await retentionJob(fixture.cluster).run(taskOf(await checkNow(fixture)));
   expect(await hasWarning(fixture)).toBe(true);
   expect(await hasWarning(withRetain(fixture, 5))).toBe(false);
+});
+
+it('warns although "retain" fits if retention is paused, because the catalog cannot be read', async () => {
+  const { local, fixture } = await createFixture(HOURLY, { retain: { ...KEEP_ALL, last: 10 } });
+  await retentionJob(fixture.cluster).run(taskOf(await checkNow(fixture)));
+  expect(await hasWarning(fixture)).toBe(false);
+
+  local.step = async (operation, key) => {
+    if (operation === 'read' && key.includes('catalog-')) throw new SnapshotError('storage_denied', 'denied');
+  };
+  const newNode = await createClusterFixture(fixture.cluster.destinations, { clock: fixture.clock });
+  expect(await hasWarning(newNode)).toBe(true);
 });
 
 it('does not warn if a script deletes the old snapshots in time', async () => {

@@ -425,6 +425,17 @@ describe('a failure during retention', () => {
     expect(fixture.log.of('prune_failed')).toEqual([]);
   });
 
+  it('does not retry freeing disk space while the catalog cannot be read', async () => {
+    let reclaimCount = 0;
+    const storage = Object.assign(storageWith([1, 2, 3]), { reclaim: async () => void reclaimCount++ });
+    putFile(storage, 'manifests/catalog-0000000001.json', '{}');
+    const { cluster, state, log } = await createCheckedCluster(storage);
+    const destinations = state.destinations.map((destination) => ({ ...destination, needs_reclaim: true }));
+    await retentionJob(cluster).run(taskOf({ ...state, destinations }));
+    expect(log.of('retention_paused')).toHaveLength(1);
+    expect(reclaimCount).toBe(0);
+  });
+
   it('stays a problem until the space is freed, even in runs that delete nothing, and after a restart', async () => {
     const clock = new FakeClock();
     let reclaimError: SnapshotError | undefined = DENIED;

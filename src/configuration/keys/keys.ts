@@ -294,7 +294,7 @@ export const COMMON_DESTINATION_KEYS = {
     'flag',
     'The credentials can only write, so the daemon does not list, verify or delete snapshots there. ' +
       'Each node tests its credentials with one denied request at its start, after a reload, and daily. ' +
-      'Without this key, a denied listing is a problem.',
+      'Commands such as `list` test them, too. Without this key, a denied listing is a problem.',
     { default: false },
   ),
   frequency: defineKey('frequency', 'Overrides the general `frequency`.'),

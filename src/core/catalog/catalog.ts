@@ -4,8 +4,9 @@
 // catalog is stored next to the manifests, and every node remembers the latest catalog that it has seen.
 // There are two rules:
 //
-// 1. A snapshot is only deleted after a catalog that no longer expects it was stored. So if the catalog cannot
-//    be read, nothing is deleted. (Only a full destination reverses the order: see `commit.ts`.)
+// 1. A snapshot is only deleted after a catalog that no longer expects it was stored. (Only a full destination
+//    reverses the order: see `commit.ts`.) So without a trusted catalog, nothing is deleted. An earlier catalog
+//    usually stands in for a damaged one: see `read/read-catalog.ts`.
 // 2. A snapshot is missing if the catalog expects it and it is not there.
 //
 // A *pin* makes retention keep a snapshot, whatever `retain` says. The published format has them in two

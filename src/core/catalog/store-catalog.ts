@@ -113,5 +113,5 @@ async function removeRevisions(
   signal: AbortSignal,
 ): Promise<void> {
   for (const { revision } of latestFirst.toReversed().slice(0, MAX_REVISIONS_AT_ONCE))
-    await folder.storage.hide(recordKey(folder, catalogName(revision)), signal);
+    await folder.storage.deleteWithoutLockCheck(recordKey(folder, catalogName(revision)), signal);
 }

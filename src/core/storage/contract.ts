@@ -262,7 +262,11 @@ export interface PutOptions {
   readonly expectedSize?: number | undefined;
   /** How many bytes the source has yielded so far. */
   readonly sent: { readonly size: number };
-  /** A local file that has the same bytes as the source. Pass it on to `sendParts()`, which saves memory. */
+  /**
+   * A local file that has the same bytes as the source. Pass it on to `sendParts()`, which saves memory. The file
+   * is not verified yet. A driver that uses it instead of the source, such as for a hard link, must await
+   * `file.complete()` before it makes the object visible.
+   */
   readonly file?: GrowingFile | undefined;
   /**
    * An object at this destination that has the same bytes as the source. A driver with `canCopy` lets the

@@ -111,7 +111,7 @@ export async function removeProbe(
     if (!refusal) return 'deleted';
     if (hasCode(refusal, 'storage_locked')) throw refusal;
   }
-  await storage.hide(key, signal);
+  await storage.deleteWithoutLockCheck(key, signal);
   return 'hidden';
 }
 

@@ -193,14 +193,14 @@ export class Storage {
       const fact = `locked until ${lockEnd.toISOString()}`;
       throw new SnapshotError('storage_locked', fact, { subject: this.name, path: key });
     }
-    await this.hide(key, signal);
+    await this.deleteWithoutLockCheck(key, signal);
   }
 
   /**
    * Deletes an object without checking its lock first. In a bucket with versioning, a locked object then
    * stays, but is hidden behind a delete marker.
    */
-  async hide(key: ObjectKey, signal: AbortSignal): Promise<void> {
+  async deleteWithoutLockCheck(key: ObjectKey, signal: AbortSignal): Promise<void> {
     const deleting = this.#callWithRetries(key, signal, (driver, callSignal) =>
       driver.delete(key, callSignal),
     );

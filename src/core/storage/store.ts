@@ -275,7 +275,7 @@ class StoreOperation {
     try {
       // The deletion does not use the caller's signal, because it must also run after an abort.
       await withTimeout(NEVER_ABORTED, DELETE_TIMEOUT_MS, timeoutError, (signal) =>
-        this.#storage.hide(this.#key, signal),
+        this.#storage.deleteWithoutLockCheck(this.#key, signal),
       );
       this.#state = { name: 'possibly stored' };
     } catch (cause) {

@@ -105,7 +105,7 @@ function describeFailedDestination(
   // A failed listing is retried every minute, so the fix needs no command.
   const level = isOverdue(destination, now) ? 'failing' : 'attention';
   return draftProblem('snapshots', withoutPath(withRetrySteps(failure, state)), {
-    prefix: 'cannot list snapshots: ',
+    prefix: 'cannot check the destination: ',
     destination: name,
     level,
   });

@@ -46,7 +46,7 @@ export const SNAPSHOTS: FixCases = [
       const { host, bucket } = await createHostWithBucket(fixture);
       await fixture.start(host);
       bucket.refuseListing = () => 'AccessDenied';
-      return { message: 'cannot list snapshots', steps: { [GRANT_PERMISSIONS]: allowAll(bucket) } };
+      return { message: 'cannot check the destination', steps: { [GRANT_PERMISSIONS]: allowAll(bucket) } };
     },
   },
   {

@@ -133,7 +133,7 @@ describe('the list of problems', () => {
           exampleDestination('s3', { failure: failureOf('s3', 'storage_unavailable', 'no answer') }),
         ],
       },
-      ['attention snapshots at s3: cannot list snapshots: no answer'],
+      ['attention snapshots at s3: cannot check the destination: no answer'],
     ],
     [
       'a destination that cannot be listed and has no snapshot',
@@ -145,7 +145,7 @@ describe('the list of problems', () => {
           }),
         ],
       },
-      ['failing snapshots at s3: cannot list snapshots: no answer'],
+      ['failing snapshots at s3: cannot check the destination: no answer'],
     ],
     [
       'a destination that was never listed and could have snapshots',
@@ -158,7 +158,7 @@ describe('the list of problems', () => {
           }),
         ],
       },
-      ['failing snapshots at s3: cannot list snapshots: no answer'],
+      ['failing snapshots at s3: cannot check the destination: no answer'],
     ],
     [
       'a destination that a standby cannot list and could have a new snapshot',
@@ -205,7 +205,7 @@ describe('the list of problems', () => {
       },
       [
         'failing vault: no new snapshot: Vault on vault-1: sealed',
-        `attention snapshots at gcs: cannot list snapshots: ${ACCESS_DENIED.message}`,
+        `attention snapshots at gcs: cannot check the destination: ${ACCESS_DENIED.message}`,
       ],
     ],
     [

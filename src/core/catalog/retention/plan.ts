@@ -29,20 +29,27 @@ import type { Inspection, InspectionContext } from '../read/inspect-new-files.ts
 import { type ListedView, verifiedNames } from '../view.ts';
 import { describeUnreadableCatalog, type HoldContext } from './holds.ts';
 import { recordRetain } from './recorded-retain.ts';
-import { planRetention, type RetentionPlan } from './retention.ts';
+import { planRetention, type RetentionDecision } from './retention.ts';
 
 export interface UpdateContext extends HoldContext, InspectionContext {
   readonly node: string;
   readonly destination: string;
-  /** With a static name, there is no catalog, and any other snapshots at the destination are not ours to delete. */
+  /**
+   * With a static name, there is no catalog, and any other snapshots at the destination are not ours to delete.
+   * The retention job skips such a destination, but `prune` plans for it.
+   */
   readonly hasStaticName: boolean;
   /** Whether an operator has confirmed that this node's `retain` applies right away, even if it keeps less. */
   readonly isRetainConfirmed: boolean;
 }
 
+/**
+ * The change that retention asks `commit.ts` to carry out. `plan` is the decision behind it, which only serves to
+ * explain it: what really gets deleted is in `toDelete`.
+ */
 export interface Update extends PlannedChange {
   /** What to keep and delete, among the snapshots that are there. */
-  readonly plan: RetentionPlan;
+  readonly plan: RetentionDecision;
   /** The snapshots that could not be compared with the latest snapshot, because a manifest is unreadable. */
   readonly notCompared?: readonly string[];
 }
@@ -158,7 +165,7 @@ function collectTimedPins(
 /** Finds the files to delete for a decision, which is also about the missing snapshots. */
 function toUpdate(
   { snapshots, leftovers, missing, retain }: ListedView,
-  { keep, remove, pauseReason }: RetentionPlan,
+  { keep, remove, pauseReason }: RetentionDecision,
   { isRetainConfirmed }: UpdateContext,
 ): Update {
   const existing = new Set(snapshots.map(({ name }) => name));

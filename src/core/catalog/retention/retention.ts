@@ -1,7 +1,8 @@
 // This folder decides which snapshots retention deletes. It does no I/O, and does not read the clock.
 //
 // **A snapshot is deleted unless the policy keeps it, or there is a hold on it.** That decision is in this file.
-// It needs the catalog: if that cannot be read, nothing is deleted.
+// It needs a trusted catalog: without one, nothing is deleted. `../read/read-catalog.ts` says when an earlier
+// catalog can stand in for a damaged one.
 //
 // - `recorded-retain.ts` says which policy applies, because a lower `retain` has to wait.
 // - `rules.ts` applies the policy: `last`, `daily` and so on.
@@ -21,7 +22,7 @@ import {
 } from './holds.ts';
 import { actualIntervalMs, applyPolicy, toCandidates } from './rules.ts';
 
-export interface RetentionPlan {
+export interface RetentionDecision {
   /** The snapshots to keep, latest first. */
   readonly keep: readonly { readonly name: string; readonly reasons: readonly string[] }[];
   /**
@@ -34,7 +35,7 @@ export interface RetentionPlan {
 }
 
 /** Decides about the snapshots that exist, and about the missing ones as if they still existed. */
-export function planRetention(subject: RetentionSubject, configured: HoldContext): RetentionPlan {
+export function planRetention(subject: RetentionSubject, configured: HoldContext): RetentionDecision {
   const { snapshots, missing, policy } = subject;
   const everyMs = configured.everyMs && actualIntervalMs(configured.everyMs, snapshots, configured.now);
   const context = { ...configured, everyMs };

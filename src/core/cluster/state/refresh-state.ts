@@ -244,7 +244,7 @@ function applyListingError(
   const { name, failure } = previous;
   if (error.message !== failure?.message) logIfBug(log.child({ job: 'listing', destination: name }), error);
   if (error.code !== failure?.code && error.code !== 'stopped')
-    log.warn({ event: 'list_failed', destination: name, err: error }, 'cannot list snapshots');
+    log.warn({ event: 'list_failed', destination: name, err: error }, 'cannot check the destination');
   return { ...previous, failure: toFailure(error, now, failure) };
 }
 

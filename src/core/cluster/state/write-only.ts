@@ -1,5 +1,6 @@
 // A node cannot list a destination with the setting `write_only`, so it only knows its own uploads there. In place of
 // a listing, a refresh tests the credentials: after a start or a reload, daily, and for as long as they fail.
+// Commands such as `list` refresh the state, too, and so cause a test.
 
 import { DAY_MS } from '../../../base/units.ts';
 import { ignoreCodes } from '../../../errors.ts';

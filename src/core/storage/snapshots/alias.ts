@@ -75,5 +75,6 @@ export async function removeFormerAlias(
   signal: AbortSignal,
 ): Promise<void> {
   // Without permission to read, we cannot find out whether the former alias exists, and so delete nothing.
-  if (await ignoreCodes(storage.stat(key, signal), 'storage_denied')) await storage.hide(key, signal);
+  if (await ignoreCodes(storage.stat(key, signal), 'storage_denied'))
+    await storage.deleteWithoutLockCheck(key, signal);
 }

@@ -29,9 +29,9 @@ export async function markSnapshot(
     await storeSigned(folder, 'marker', { key }, result, signal);
     return;
   }
-  // Some buckets lock every object, and `storage.delete()` refuses to delete a locked file. `storage.hide()`
-  // does not check the lock, so the bucket hides the damage marker behind a delete marker.
-  if (cache.get(name)?.damage !== undefined) await storage.hide(key, signal);
+  // Some buckets lock every object, and `storage.delete()` refuses to delete a locked file. Without
+  // that check, the bucket hides the damage marker behind a delete marker.
+  if (cache.get(name)?.damage !== undefined) await storage.deleteWithoutLockCheck(key, signal);
 }
 
 /** Each record contains the hash of the previous record, and never changes. */

@@ -117,7 +117,7 @@ async function removeFormerStaticSnapshot(
   const former = storedName(latest.replace(/\.age$/, ''), !latest.endsWith('.age'));
   // Without read permission, we cannot find out whether the former snapshot exists, and so delete nothing.
   if (!(await ignoreCodes(storage.stat(joinKey(prefix, former), signal), 'storage_denied'))) return;
-  for (const key of snapshotFileKeys(folder, former)) await storage.hide(key, signal);
+  for (const key of snapshotFileKeys(folder, former)) await storage.deleteWithoutLockCheck(key, signal);
 }
 
 /**

@@ -447,7 +447,7 @@ export class Alerts {
     const seesFull = host.hostIndex === hostIndex || Date.now() - sinceMs < windowMs;
     const isBroken = faults.some(isOutage) || (seesFull && faults.includes('full'));
     const isWaiting = this.#isWaitingForVault(host, windowMs);
-    if (message.includes('cannot list')) return isBroken || isWaiting;
+    if (message.includes('cannot check the destination')) return isBroken || isWaiting;
     if (destination === 'disk' && isWaiting) return true;
     // A watcher only believes in snapshots whose manifests it can read.
     if (host.isWatcher && faults.includes('unreadable') && windowMs >= 0) return true;
@@ -497,7 +497,8 @@ export class Alerts {
     // At the moment of a failover, the former leader does not know of it yet, and still reports its own disk.
     const isDuringFailover = firedMs >= leader.sinceMs && Date.now() - leader.sinceMs < MINUTE_MS;
     const assumedLeader = isDuringFailover && host.hostIndex === leader.formerIndex ? host : leaderHost;
-    const owner = topic === 'snapshots' && !message.includes('cannot list') ? assumedLeader : host;
+    const owner =
+      topic === 'snapshots' && !message.includes('cannot check the destination') ? assumedLeader : host;
     // A former leader still sees the mass deletion on its disk.
     const destinations = topic === 'mass_deletion' ? [...host.destinations, 'disk'] : host.destinations;
     return (destination ? [destination] : destinations).map((name) => owner.subjectOf(name));

@@ -40,7 +40,7 @@ async function expectLockAndUndelete(open: Open): Promise<void> {
   const storage = open();
   await put(storage, 'snapshot');
   await expect(storage.delete(KEY, NEVER_ABORTED)).rejects.toMatchObject({ code: 'storage_locked' });
-  await storage.hide(KEY, NEVER_ABORTED);
+  await storage.deleteWithoutLockCheck(KEY, NEVER_ABORTED);
   expect(await keysOf(storage)).toEqual([]);
 
   const withDeleted = open({ isDeleted: true });

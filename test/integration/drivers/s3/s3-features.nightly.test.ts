@@ -122,7 +122,7 @@ it('reads deleted and replaced snapshots', async () => {
   for (const text of ['first', 'second', 'third'])
     for (const key of keys) {
       await put(storage, `${text} of ${key}`, { key });
-      await storage.hide(key, NEVER_ABORTED);
+      await storage.deleteWithoutLockCheck(key, NEVER_ABORTED);
     }
   await admin.send(new PutObjectCommand({ Bucket: bucket, Key: keys[0], Body: 'give me money' }));
   await put(storage, '{}', { key: objectKey('snapshots/manifests/a.snap.json') });

@@ -95,7 +95,11 @@ export class ClusterRunner {
     this.#active.cluster.vault?.resetLoginBackoff();
   }
 
-  async takeSnapshot(keep?: KeepRequest, reason?: Manifest['reason'], { allowsStandby = false } = {}): Promise<RunResult> {
+  async takeSnapshot(
+    keep?: KeepRequest,
+    reason?: Manifest['reason'],
+    { allowsStandby = false } = {},
+  ): Promise<RunResult> {
     const { snapshots } = this.#active;
     if (!snapshots) throw new SnapshotError('standby', 'a watcher does not take snapshots');
     return await this.loop.request(snapshots, reason, keep, { allowsStandby });

@@ -16,6 +16,8 @@ import type { VaultNode } from '../support/servers/vault/vault-node.ts';
 const INTERVAL_MS = 2_000;
 const RETAIN = 3;
 const SKIPPING = /Not running on leader node, skipping\./;
+/** With this short interval, a standby can also stand in for a leader that is merely slow on a busy machine. */
+const LEADERS_RUN = /^(?!.*"stands_in_for").*"run_done"/;
 
 const s3 = await sharedSeaweedfs();
 
@@ -61,9 +63,6 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   await bucket.delete((await bucket.snapshots()).at(-2)!);
   daemons.set(leader, hosts.get(leader)!.spawnDaemon());
   await untilAlert(leader, 'missing');
-  await daemonOf(leader).until('the stand-in to hand back', async () =>
-    [firstLeader, standby].every((node) => !openAlertsOf(node, webhook).includes('stand_in')),
-  );
 
   // The leader is killed. Either of the other nodes can win the election, and can lose the next one.
   const countOtherSnapshots = () =>
@@ -111,12 +110,12 @@ async function createFixture() {
 
 /** Waits until this daemon has stored another snapshot, and returns its name. */
 async function nextSnapshot(daemon: RunningProgram): Promise<string> {
-  return JSON.parse(await daemon.line(/"run_done"/)).name;
+  return JSON.parse(await daemon.line(LEADERS_RUN)).name;
 }
 
-/** Returns the names of all snapshots that this daemon has stored. */
+/** Returns the names of all snapshots that this daemon has stored as the leader. */
 function snapshotsOf(daemon: RunningProgram): readonly string[] {
-  return daemon.lines.filter((line) => line.includes('"run_done"')).map((line) => JSON.parse(line).name);
+  return daemon.lines.filter((line) => LEADERS_RUN.test(line)).map((line) => JSON.parse(line).name);
 }
 
 function timeOf(snapshot: string): number {

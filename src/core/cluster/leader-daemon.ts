@@ -10,7 +10,10 @@ import type { ClusterState, DestinationState, Time } from './state/cluster-state
  * This only looks at the destinations that this node can list now. A snapshot must be long overdue at one of
  * those destinations. Without a canary, a snapshot must be long overdue at all of them.
  */
-export function seemsLeaderDaemonStopped(state: ClusterState, destinations: readonly DestinationState[]): boolean {
+export function seemsLeaderDaemonStopped(
+  state: ClusterState,
+  destinations: readonly DestinationState[],
+): boolean {
   const reachable = destinations.filter(({ failure }) => !failure);
   // The leader might have been unable to store a snapshot during an outage of the destination. So the wait
   // starts again when that outage ends.

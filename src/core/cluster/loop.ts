@@ -565,7 +565,10 @@ function stoppingError(): SnapshotError {
   return new SnapshotError('no_daemon', 'the daemon is stopping', { advice: 'run the command again' });
 }
 
-function notLeaderError({ role, reason, vault: { failure } }: ClusterState, request: RunRequest): SnapshotError {
+function notLeaderError(
+  { role, reason, vault: { failure } }: ClusterState,
+  request: RunRequest,
+): SnapshotError {
   if (failure) return SnapshotError.from(failure);
   const note = request.allowsStandby ? ', and no destination accepts snapshots from a standby' : '';
   return new SnapshotError('standby', `this node does not take the snapshots: ${reason || role}${note}`);

@@ -63,6 +63,9 @@ function shouldStart(state: ClusterState): boolean {
   const served = shared.filter(
     (destination) => acceptsStandbys(destination) && (!standIn || findCopy(standIn, destination)),
   );
+  // After an outage of Vault, the wait is long over, but the leader's daemon has not had its chance yet.
+  const standbyMs = Date.parse(state.at) - Date.parse(state.standby_since ?? state.at);
+  if (served.every((destination) => standbyMs < gracePeriodMs(destination))) return false;
   return seemsLeaderDaemonStopped(state, shared) && seemsLeaderDaemonStopped(state, served);
 }
 
@@ -71,10 +74,15 @@ export function findStandIn(state: ClusterState): StoredSnapshot | undefined {
   const now = new Date(state.at);
   const shared = state.destinations.filter(acceptsStandbys);
   const counts = (snapshot: StoredSnapshot) =>
-    isStandInSnapshot(snapshot) && !isInFuture(snapshot, now) && !isFromOtherCluster(snapshot, state.vault.id);
+    isStandInSnapshot(snapshot) &&
+    !isInFuture(snapshot, now) &&
+    !isFromOtherCluster(snapshot, state.vault.id);
   // This node's own upload counts even if it is gone. Otherwise, deleting each one would prevent all alerts.
   const [latest] = shared
-    .flatMap(({ snapshots, stand_in_upload }) => [...snapshots.filter(counts), ...(stand_in_upload ? [stand_in_upload] : [])])
+    .flatMap(({ snapshots, stand_in_upload }) => [
+      ...snapshots.filter(counts),
+      ...(stand_in_upload ? [stand_in_upload] : []),
+    ])
     .sort((a, b) => (a.name < b.name ? 1 : -1));
   if (!latest) return undefined;
 
@@ -83,7 +91,12 @@ export function findStandIn(state: ClusterState): StoredSnapshot | undefined {
 }
 
 /** Whether a destination shows that the stand-in with this latest snapshot is no longer needed. */
-function hasEnded(standIn: StoredSnapshot, destination: DestinationState, graceMs: number, now: Date): boolean {
+function hasEnded(
+  standIn: StoredSnapshot,
+  destination: DestinationState,
+  graceMs: number,
+  now: Date,
+): boolean {
   const snapshots = destination.snapshots.filter((snapshot) => !isInFuture(snapshot, now));
   // A later snapshot that is missing or unreadable might be the leader's. If it is not, the wait starts again.
   const unreadable = snapshots.filter(({ state }) => state === 'unreadable').map(({ name }) => name);
@@ -101,7 +114,9 @@ function hasEnded(standIn: StoredSnapshot, destination: DestinationState, graceM
 
 function isLeadersSnapshot(snapshot: StoredSnapshot): boolean {
   const { manifest } = snapshot;
-  return isVerifiedRegularSnapshot(snapshot) && manifest !== undefined && manifest.stands_in_for === undefined;
+  return (
+    isVerifiedRegularSnapshot(snapshot) && manifest !== undefined && manifest.stands_in_for === undefined
+  );
 }
 
 function findCopy({ name }: StoredSnapshot, { snapshots }: DestinationState): StoredSnapshot | undefined {
@@ -130,7 +145,10 @@ export function latestLeadersSnapshotAt({ destinations }: ClusterState): Time | 
 }
 
 /** Returns why this standby's last attempt to stand in at a destination has failed. */
-export function findStandInFailure(destination: DestinationState, { role, jobs }: ClusterState): Failure | undefined {
+export function findStandInFailure(
+  destination: DestinationState,
+  { role, jobs }: ClusterState,
+): Failure | undefined {
   if (role !== 'standby' || !acceptsStandbys(destination)) return undefined;
   return jobs.snapshot?.failure ?? jobs.snapshot?.errors[destination.name];
 }

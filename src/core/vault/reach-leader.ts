@@ -18,7 +18,11 @@ const TLS_ADVICE =
   'Check "tls.ca_cert" and "tls.server_name"';
 
 /** Asks `standby` for the leader's address, and checks that the leader responds there. It sends no token. */
-export async function reachLeader(standby: Server, network: Network, signal: AbortSignal): Promise<ReachedLeader> {
+export async function reachLeader(
+  standby: Server,
+  network: Network,
+  signal: AbortSignal,
+): Promise<ReachedLeader> {
   const { leader_address: address } = await standby.run(api.leader(), signal);
   if (!/^https?:\/\//.test(address) || !URL.canParse(address))
     throw vaultError('refused', 'this node does not name the URL of its leader', {
@@ -43,7 +47,10 @@ function requireSafeRoute({ endpoint, tls }: Server, network: Network): void {
   const isEncrypted = base.startsWith('https:');
   if ((isEncrypted && !tls.skip_verify) || isThisHost(host, network)) return;
   const reason = isEncrypted ? 'with "tls.skip_verify"' : 'without TLS';
-  throw vaultError('refused', `the token is not sent to another host ${reason}`, { path: address, advice: TLS_ADVICE });
+  throw vaultError('refused', `the token is not sent to another host ${reason}`, {
+    path: address,
+    advice: TLS_ADVICE,
+  });
 }
 
 /** A host name does not count, because it could resolve to another address for the next connection. */
@@ -57,7 +64,8 @@ async function askLeader(server: Server, signal: AbortSignal): Promise<ReachedLe
     const status = await server.run(api.leader(), signal);
     if (api.isLeaderStatus(status)) return { server, appliedIndex: status.raft_applied_index };
     throw vaultError('vault_no_leader', `${server.endpoint.address} is a standby`, {
-      advice: 'unless there was just an election, give each node its own "api_addr" in the configuration of Vault',
+      advice:
+        'unless there was just an election, give each node its own "api_addr" in the configuration of Vault',
     });
   } finally {
     server.close();

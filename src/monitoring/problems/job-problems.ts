@@ -33,7 +33,11 @@ const CANNOT_DELETE = {
   command: 'prune',
 } as const;
 /** A standby deletes nothing, so its job `retention` can only fail at the catalog. */
-const CANNOT_CATALOG = { topic: 'retention', prefix: 'cannot update the catalog: ', command: 'check' } as const;
+const CANNOT_CATALOG = {
+  topic: 'retention',
+  prefix: 'cannot update the catalog: ',
+  command: 'check',
+} as const;
 const CANNOT_VERIFY = {
   topic: 'verification',
   prefix: 'cannot verify stored snapshots: ',
@@ -45,7 +49,8 @@ const CANNOT_VERIFY = {
  * is in `snapshot-problems.ts`, because it shares its problems with overdue snapshots and outages.
  */
 const JOB_CHECKS: Readonly<Record<Exclude<JobName, 'snapshot'>, JobCheck>> = {
-  retention: (job, state) => describeFailures(job, state, state.role === 'standby' ? CANNOT_CATALOG : CANNOT_DELETE),
+  retention: (job, state) =>
+    describeFailures(job, state, state.role === 'standby' ? CANNOT_CATALOG : CANNOT_DELETE),
   verification: (job, state) => describeFailures(job, state, CANNOT_VERIFY),
   changes: checkChanges,
   cleanup: checkCleanup,

@@ -115,7 +115,9 @@ function isAnotherNodeLeader({ role, vault, destinations }: ClusterState): boole
   if (role === 'standby') return true;
   const isRoleUncertain = role === 'unknown' || vault.is_assumed === true;
   const latest = lastSnapshot(destinations);
-  return isRoleUncertain && (latest?.counts_as_own === false || latest?.manifest?.stands_in_for !== undefined);
+  return (
+    isRoleUncertain && (latest?.counts_as_own === false || latest?.manifest?.stands_in_for !== undefined)
+  );
 }
 
 /**

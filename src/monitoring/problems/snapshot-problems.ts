@@ -1,6 +1,11 @@
 import { formatTime } from '../../base/units.ts';
 import { isOverdue, lastSnapshot } from '../../core/cluster/due.ts';
-import { acceptsStandbys, findStandIn, findStandInFailure, latestLeadersSnapshotAt } from '../../core/cluster/stand-in.ts';
+import {
+  acceptsStandbys,
+  findStandIn,
+  findStandInFailure,
+  latestLeadersSnapshotAt,
+} from '../../core/cluster/stand-in.ts';
 import type { ClusterState, DestinationState, Failure } from '../../core/cluster/state/cluster-state.ts';
 import { advise, cli, formatMessage, meaningOf, partsOf } from '../../errors.ts';
 import { withRetrySteps } from './fix.ts';
@@ -64,7 +69,9 @@ function* checkStandIn(state: ClusterState): Generator<ProblemDraft> {
   const manifest = findStandIn(state)?.manifest;
   if (!manifest) return;
   const { node, stands_in_for: leader, taken_at } = manifest;
-  const skipped = state.destinations.filter((destination) => !acceptsStandbys(destination)).map(({ name }) => name);
+  const skipped = state.destinations
+    .filter((destination) => !acceptsStandbys(destination))
+    .map(({ name }) => name);
   const skippedNote = skipped.length > 0 ? `, and no snapshots arrive at ${listNames(skipped)}` : '';
   const fact = `the leader's daemon stores no snapshots, so ${node} stands in`;
   const advice = advise`run ${cli('status')} on the leader (${leader ?? ''}) to see the cause, and start its daemon

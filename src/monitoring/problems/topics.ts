@@ -125,7 +125,12 @@ const TOPICS = {
     delayMs: 10 * MINUTE_MS,
     guide: 'no-new-snapshots',
   },
-  stand_in: { reportedBy: 'one node', resolvedBy: 'leader snapshot', delayMs: 0, guide: 'a-standby-stands-in' },
+  stand_in: {
+    reportedBy: 'one node',
+    resolvedBy: 'leader snapshot',
+    delayMs: 0,
+    guide: 'a-standby-stands-in',
+  },
   suspicious: {
     reportedBy: 'one node',
     resolvedBy: 'manifests',

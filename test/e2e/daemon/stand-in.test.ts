@@ -37,8 +37,14 @@ it("continues the backups without the leader's daemon, reports losses meanwhile,
   // Its snapshots are signed, and pass a check with keys although they have no canary.
   const { host } = standbys[0]!;
   const keys = [...leader!.node.keys];
-  const verified = await host.runInteractively(['verify', '--keys', '-', '--destination', 'aws'], () => keys.shift() ?? '');
-  expect(verified, verified.stdout + verified.stderr).toMatchObject({ code: 0, stdout: expect.stringContaining('none') });
+  const verified = await host.runInteractively(
+    ['verify', '--keys', '-', '--destination', 'aws'],
+    () => keys.shift() ?? '',
+  );
+  expect(verified, verified.stdout + verified.stderr).toMatchObject({
+    code: 0,
+    stdout: expect.stringContaining('none'),
+  });
 
   await bucket.delete((await bucket.snapshots())[1]!);
   await engine.deleteSecrets();
@@ -49,7 +55,10 @@ it("continues the backups without the leader's daemon, reports losses meanwhile,
   // The command `snapshot` works on a standby, and `--once` still skips.
   const manual = await host.run('snapshot');
   expect(manual).toMatchObject({ code: 0, rows: [{ at: 'aws' }] });
-  expect(manual.problems[0]).toMatchObject({ destination: 'local', message: expect.stringContaining('skipped') });
+  expect(manual.problems[0]).toMatchObject({
+    destination: 'local',
+    message: expect.stringContaining('skipped'),
+  });
   expect(await host.run('--once')).toMatchObject({ code: 0, rows: [{ result: expect.any(String) }] });
 
   await cluster.stepDown();
@@ -63,7 +72,26 @@ it("continues the backups without the leader's daemon, reports losses meanwhile,
   const solved = alertsOfAll('firing').filter((alert) => ['stand_in', 'snapshots local'].includes(alert));
   expect(alertsOfAll('resolved').toSorted()).toEqual(solved.toSorted());
   expect(new Set(alertsOfAll('firing'))).toEqual(new Set([...solved, 'missing aws', 'mass_deletion']));
-  (await import('node:fs')).appendFileSync('/tmp/si_report', String(await snapshotMinutes()) + JSON.stringify(nodes.map(({fixture}) => fixture.webhook.received.map(({body}) => { const b = JSON.parse(body); return [b.at, b.node, b.firing.map((a: {topic: string, level: string, message: string, fix: string}) => `${a.topic}/${a.level}: ${a.message}${a.topic === 'stand_in' ? a.fix : ''}`), b.resolved.map((a: {topic: string}) => a.topic)]; }))));
+  (await import('node:fs')).appendFileSync(
+    '/tmp/si_report',
+    String(await snapshotMinutes()) +
+      JSON.stringify(
+        nodes.map(({ fixture }) =>
+          fixture.webhook.received.map(({ body }) => {
+            const b = JSON.parse(body);
+            return [
+              b.at,
+              b.node,
+              b.firing.map(
+                (a: { topic: string; level: string; message: string; fix: string }) =>
+                  `${a.topic}/${a.level}: ${a.message}${a.topic === 'stand_in' ? a.fix : ''}`,
+              ),
+              b.resolved.map((a: { topic: string }) => a.topic),
+            ];
+          }),
+        ),
+      ),
+  );
 });
 
 /** Starts a daemon on each node, a minute after a full hour. The first node is the leader. */

@@ -109,7 +109,13 @@ it.each([
   { seed: 4, canary: 'with a canary' },
   { seed: 1, canary: 'without a canary' },
 ])("continues the backups $canary while the leader's daemon is stopped", async ({ seed }) => {
-  const events = ['0.5 configure 1 3 0 near', '2.2 abandon 540', '6.6 lose near 1', '7.6 snapshot 2', '9.5 lead 1'];
+  const events = [
+    '0.5 configure 1 3 0 near',
+    '2.2 abandon 540',
+    '6.6 lose near 1',
+    '7.6 snapshot 2',
+    '9.5 lead 1',
+  ];
   expect(await simulate({ life: 'faulty', days: 0.55, seed, events })).toEqual([]);
 });
 

@@ -124,7 +124,11 @@ export class FakeVault implements Vault {
   async reachLeader(signal: AbortSignal): Promise<RemoteLeader> {
     this.#record('reachLeader', signal);
     await this.#playResponse(this.routeToLeader, signal);
-    return { address: LEADER_ADDRESS, appliedIndex: 40, openSnapshot: (readSignal) => this.openSnapshot(readSignal) };
+    return {
+      address: LEADER_ADDRESS,
+      appliedIndex: 40,
+      openSnapshot: (readSignal) => this.openSnapshot(readSignal),
+    };
   }
 
   keepAlive(): void {

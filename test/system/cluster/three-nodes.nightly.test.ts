@@ -203,7 +203,12 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
     maxInBucket: slot > hangsFromMs && slot - INTERVAL_MS < standInEndMs ? 2 : 1,
     isPossible: !outages.some(({ fromMs, toMs }) => slot > fromMs && slot - INTERVAL_MS < toMs),
   }));
-  const isExpected = ({ bucket: count, directories: counts, maxInBucket, isPossible }: (typeof intervals)[number]) =>
+  const isExpected = ({
+    bucket: count,
+    directories: counts,
+    maxInBucket,
+    isPossible,
+  }: (typeof intervals)[number]) =>
     count <= maxInBucket && Math.max(...counts) <= 1 && (!isPossible || (count === 1 && counts.includes(1)));
   expect(intervals.filter((interval) => !isExpected(interval))).toEqual([]);
   expect(intervals.filter(({ isPossible }) => isPossible).length).toBeGreaterThanOrEqual(

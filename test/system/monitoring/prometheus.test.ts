@@ -72,11 +72,17 @@ const SEALED = {
   vault: { address: 'https://127.0.0.1:8200', failure: { ...ACCESS_DENIED, code: 'vault_sealed' } },
 } as const;
 const STAND_IN_SNAPSHOT = exampleSnapshot(60_000, {
-  manifest: summarizeManifest({ ...EXAMPLE_MANIFEST, reason: 'schedule', stands_in_for: 'https://10.0.0.1:8200' }),
+  manifest: summarizeManifest({
+    ...EXAMPLE_MANIFEST,
+    reason: 'schedule',
+    stands_in_for: 'https://10.0.0.1:8200',
+  }),
 });
 const STANDING_IN = exampleState({
   ...STANDBY,
-  destinations: [exampleDestination('s3', { snapshots: [STAND_IN_SNAPSHOT], stand_in_upload: STAND_IN_SNAPSHOT })],
+  destinations: [
+    exampleDestination('s3', { snapshots: [STAND_IN_SNAPSHOT], stand_in_upload: STAND_IN_SNAPSHOT }),
+  ],
 });
 const leader: ScrapedDaemon = { states: [exampleState()] };
 const standby: ScrapedDaemon = { states: [exampleState(STANDBY)] };

@@ -42,6 +42,7 @@ describe('the metrics', () => {
       'problem{cluster="prod-eu",destination="s3",topic="missing",level="failing"} 1',
       'problem{cluster="prod-eu",destination="s3",topic="snapshots",level="attention"} 1',
       'leader{cluster="prod-eu"} 1',
+      'standing_in{cluster="prod-eu"} 0',
       'checked_timestamp_seconds{cluster="prod-eu"} 1774871996',
       'vault_up{cluster="prod-eu"} 1',
       'token_expiry_timestamp_seconds{cluster="prod-eu"} 1777550400',

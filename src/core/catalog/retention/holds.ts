@@ -156,7 +156,11 @@ function holdAroundBreaks(
  * Holds the snapshots that the policy would keep if no standby had stood in. Otherwise, a standby with a shorter
  * `frequency` would push the history of a healthy leader out of `retain`.
  */
-function holdBesideStandIns({ policy }: RetentionSubject, latestFirst: readonly RankedSnapshot[], context: HoldContext): readonly Hold[] {
+function holdBesideStandIns(
+  { policy }: RetentionSubject,
+  latestFirst: readonly RankedSnapshot[],
+  context: HoldContext,
+): readonly Hold[] {
   const leaders = latestFirst.filter(({ snapshot }) => !snapshot || !isStandInSnapshot(snapshot));
   if (leaders.length === latestFirst.length) return [];
   const keptAnyway = applyPolicy(latestFirst, policy, context);

@@ -59,7 +59,9 @@ export interface Update extends PlannedChange {
 export function planUpdate(view: ListedView, inspection: Inspection, context: UpdateContext): Update {
   if (view.readError) return keepEverything(view, view.readError, inspection);
   const next = extendCatalog(view, inspection, context);
-  const { catalog, ...deletions } = context.onlyAdds ? pauseRetention(next, view) : applyRetention(next, view, context);
+  const { catalog, ...deletions } = context.onlyAdds
+    ? pauseRetention(next, view)
+    : applyRetention(next, view, context);
   const update = { ...deletions, notCompared: inspection.notCompared };
   if (context.hasStaticName || canSkipStoring(catalog, view, context.now)) return update;
   return { ...update, catalog, unlessStored: (memory) => ({ ...memory, unstored: toUnstored(catalog) }) };
@@ -72,7 +74,10 @@ function applyRetention(
 ): Update & { readonly catalog: Catalog } {
   // The catalog stops expecting a missing snapshot when retention would have deleted it anyway.
   const missing = view.missing.filter((name) => takenAt(name));
-  const decision = planRetention({ ...next, snapshots: view.snapshots, missing, policy: next.retain }, context);
+  const decision = planRetention(
+    { ...next, snapshots: view.snapshots, missing, policy: next.retain },
+    context,
+  );
   return { ...toUpdate(view, decision, context), catalog: withoutDropped(next, decision.remove, view) };
 }
 

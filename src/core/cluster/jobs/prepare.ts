@@ -33,7 +33,10 @@ export interface PreparedRun {
   readonly destinations: readonly Destination[];
 }
 
-const NO_CANARY_ON_STANDBY: PreparedRun['written'] = { canary: null, notes: ['no canary: taken by a standby'] };
+const NO_CANARY_ON_STANDBY: PreparedRun['written'] = {
+  canary: null,
+  notes: ['no canary: taken by a standby'],
+};
 
 export async function prepare(run: SnapshotRun): Promise<PreparedRun> {
   const { cluster, state, wanted, signal } = run;

@@ -39,13 +39,14 @@ export function logRunResult(
   result: { snapshot?: Manifest; stored: readonly unknown[]; errors: object },
 ): void {
   const { snapshot, stored, errors } = result;
-  const { name, archive_bytes: size, unknown_contents } = snapshot ?? {};
+  const { name, archive_bytes: size, unknown_contents, stands_in_for } = snapshot ?? {};
   const fields = {
     name,
     size,
     delivered: stored.length,
     failed: Object.keys(errors),
     ...(unknown_contents && { unknown_contents }),
+    ...(stands_in_for && { stands_in_for }),
   };
   if (stored.length > 0) log.info({ event: 'run_done', ...fields }, 'run done');
   else log.error({ event: 'run_failed', ...fields }, 'no destination received the snapshot');

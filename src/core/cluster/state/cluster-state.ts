@@ -269,6 +269,8 @@ export const ClusterStateSchema = v.object({
    * node might have been the leader.
    */
   leads_without_gap_since: v.optional(DateString),
+  /** Since when every check of this process has shown that this node is a standby. */
+  standby_since: v.optional(DateString),
   /** When the leader's daemon last tried to take a snapshot. Only a standby with a canary knows this. */
   leader_tried_at: v.optional(DateString),
   /** The writes of the canary and the secrets next to it that have not succeeded since they failed. */

@@ -20,6 +20,7 @@ import { logIfBug } from '../jobs/job.ts';
 import { logSkippedRun } from '../jobs/run-log.ts';
 import { trackRetain } from '../lower-retain.ts';
 import { refreshDisks } from '../space/refresh-disks.ts';
+import { isStandingIn } from '../stand-in.ts';
 import { findWrongClusterError } from '../wrong-cluster.ts';
 import {
   type ClusterState,
@@ -105,6 +106,7 @@ export async function refreshState(
 
   const checkedAt = clock.now().toISOString();
   state = { ...state, at: checkedAt, leads_without_gap_since: findUnbrokenLeadStart(base, role, checkedAt) };
+  state = { ...state, standby_since: role === 'standby' ? (base.standby_since ?? checkedAt) : undefined };
   logIfRunSkipped(cluster, previous, state);
   return withDueTimes(state, destinations);
 }
@@ -125,7 +127,7 @@ function findUnbrokenLeadStart(
 /** Logs why this node takes no snapshot, each time that a snapshot is scheduled. */
 function logIfRunSkipped({ log, destinations }: Cluster, previous: ClusterState, state: ClusterState): void {
   const { role, vault } = state;
-  if (role !== 'standby' && !vault.failure) return;
+  if ((role !== 'standby' && !vault.failure) || isStandingIn(state)) return;
   const nowMs = Date.parse(state.at);
   const lastMs = Math.min(Date.parse(previous.at), nowMs);
   if (!destinations.some(({ rule }) => tickAfter(rule, lastMs, vault.id ?? '') <= nowMs)) return;

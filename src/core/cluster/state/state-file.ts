@@ -29,6 +29,7 @@ const SavedStateSchema = v.omit(ClusterStateSchema, [
   'role',
   'reason',
   'leads_without_gap_since',
+  'standby_since',
 ]);
 
 export const StateFileSchema = v.variant('format', [
@@ -100,8 +101,19 @@ function fillCaches({ destinations }: Cluster, state: ClusterState): void {
 
 /** Returns the state without the fields that come from the configuration or change with each refresh. */
 function toSavedState(fullState: ClusterState) {
-  const { at, key, node, role, reason, leads_without_gap_since, disks, vault, destinations, ...state } =
-    fullState;
+  const {
+    at,
+    key,
+    node,
+    role,
+    reason,
+    leads_without_gap_since,
+    standby_since,
+    disks,
+    vault,
+    destinations,
+    ...state
+  } = fullState;
   const { skew_ms, index, token_expires_at, is_assumed, ...savedVault } = vault;
   return {
     ...state,

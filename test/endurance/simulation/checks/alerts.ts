@@ -300,7 +300,9 @@ export class Alerts {
     const knowsLeader =
       shape.hasCanary && host.hasRunUndisturbed(HOUR_MS) && leaderHost.hasRunUndisturbed(HOUR_MS);
     // A stand-in reports for the cluster until the leader's daemon has stored a snapshot again.
-    return knowsLeader && host !== leaderHost && !isOwnProblem && !this.#standIns.mightBeActive(DELAY_MS, host);
+    return (
+      knowsLeader && host !== leaderHost && !isOwnProblem && !this.#standIns.mightBeActive(DELAY_MS, host)
+    );
   }
 
   /** Returns whether each part of the alert's message is true. */

@@ -13,6 +13,7 @@ interface Scheduled {
   readonly everyMs: number;
   readonly storedMs: number;
   readonly host: SimulatedHost;
+  readonly isStandIn: boolean;
 }
 
 export class Schedule {
@@ -24,7 +25,11 @@ export class Schedule {
     this.#cluster = cluster;
   }
 
-  onSnapshot(host: SimulatedHost, destination: string, { name, reason, taken_at }: Manifest): void {
+  onSnapshot(
+    host: SimulatedHost,
+    destination: string,
+    { name, reason, taken_at, stands_in_for }: Manifest,
+  ): void {
     const objects = host.objectsAt(destination);
     // While a destination moves, a snapshot in progress still goes to the former bucket.
     if (reason !== 'schedule' || !objects.has(name)) return;
@@ -37,7 +42,8 @@ export class Schedule {
     const settings = this.#cluster.settingsWithin(Date.now() - takenMs + HOUR_MS / 4);
     const intervals = [host.settings, ...settings].map(({ everyHours }) => everyHours * HOUR_MS);
     const everyMs = Math.min(...intervals);
-    this.#taken.set(objects, [...earlier, { takenMs, everyMs, storedMs: Date.now(), host }]);
+    const isStandIn = stands_in_for !== undefined;
+    this.#taken.set(objects, [...earlier, { takenMs, everyMs, storedMs: Date.now(), host, isStandIn }]);
 
     // The intervals of the simulated cluster begin on the hour.
     const beganMs = takenMs - (takenMs % everyMs);
@@ -53,7 +59,20 @@ export class Schedule {
       (scheduled.host !== host && scheduled.storedMs > takenMs) ||
       (isSlow && host.stateLostMs >= scheduled.takenMs) ||
       (isSlow && isNewLeader && scheduled.host !== host && scheduled.storedMs > electedMs - 2 * STEP_MS);
-    const others = earlier.filter((scheduled) => isInInterval(scheduled) && !isUnknown(scheduled));
+    // A stand-in can start or hand back at the moment when another node takes a snapshot, but not twice in a row.
+    const tookPrevious = (node: SimulatedHost) =>
+      earlier.some(
+        (scheduled) =>
+          scheduled.host === node && scheduled.takenMs < beganMs && scheduled.takenMs >= beganMs - everyMs,
+      );
+    const isHandover = (scheduled: Scheduled) =>
+      (isStandIn || scheduled.isStandIn) &&
+      scheduled.host !== host &&
+      scheduled.storedMs > Date.now() - STEP_MS &&
+      !(tookPrevious(host) && tookPrevious(scheduled.host));
+    const others = earlier.filter(
+      (scheduled) => isInInterval(scheduled) && !isUnknown(scheduled) && !isHandover(scheduled),
+    );
     // If the interval was shorter before a reload, all snapshots from then count as one.
     const shorter = others.filter((scheduled) => scheduled.everyMs < everyMs);
     const count = others.length - shorter.length + Math.min(1, shorter.length);

@@ -20,7 +20,11 @@ export class StandIns {
     this.#cluster = cluster;
   }
 
-  onSnapshot(host: SimulatedHost, destination: string, { name, reason, stands_in_for, canary }: Manifest): void {
+  onSnapshot(
+    host: SimulatedHost,
+    destination: string,
+    { name, reason, stands_in_for, canary }: Manifest,
+  ): void {
     host.hasStoredAsStandby = stands_in_for !== undefined;
     if (!host.hasStoredAsStandby) {
       if (reason === 'before a restore') return;
@@ -28,15 +32,19 @@ export class StandIns {
       if (destination !== 'disk') this.#leaderInBucketMs = Date.now();
       return;
     }
-    if (destination === 'disk' || canary) this.#cluster.violate(`${host.name} does the leader's work for ${name}`);
+    if (destination === 'disk' || canary)
+      this.#cluster.violate(`${host.name} does the leader's work for ${name}`);
     if (reason !== 'schedule') return;
     this.#stoodInMs.set(host, Date.now());
     this.#cluster.standInNames.add(name);
     this.#cluster.note(`  ${host.name} stands in at ${destination}`);
 
     const calmMs = 2 * this.#cluster.intervalMs(DAY_MS);
-    const isCalm = [host, this.#cluster.leaderHost].every((node) => node.hasRunUndisturbed(calmMs, destination));
-    if (isCalm || this.#cluster.shape.isOrdinary) this.#cluster.violate(`${host.name} stands in for a healthy leader`);
+    const isCalm = [host, this.#cluster.leaderHost].every((node) =>
+      node.hasRunUndisturbed(calmMs, destination),
+    );
+    if (isCalm || this.#cluster.shape.isOrdinary)
+      this.#cluster.violate(`${host.name} stands in for a healthy leader`);
   }
 
   onDelete(host: SimulatedHost, destination: string, name: string): void {

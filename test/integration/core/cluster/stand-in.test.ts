@@ -36,11 +36,20 @@ describe("while the leader's daemon is stopped, a standby", () => {
     const standby = await start('b');
     await start('watcher');
     await advanceTo('16:20');
-    expect(renderMetrics([standby.loop.state], new Date(standby.loop.state.at))).toContain('standing_in{cluster="prod"} 1');
+    expect(renderMetrics([standby.loop.state], new Date(standby.loop.state.at))).toContain(
+      'standing_in{cluster="prod"} 1',
+    );
     await start('leader');
     await advanceTo('18:40');
 
-    expect(snapshots()).toEqual(['12:00 leader', '14:00 b', '15:15 b', '16:15 b', '17:00 leader', '18:00 leader']);
+    expect(snapshots()).toEqual([
+      '12:00 leader',
+      '14:00 b',
+      '15:15 b',
+      '16:15 b',
+      '17:00 leader',
+      '18:00 leader',
+    ]);
     expect(sent.filter((line) => line.includes(' b '))).toEqual(['14:00 b + stand_in', '17:01 b - stand_in']);
     expect(sent.filter((line) => line.includes('watcher')).map((line) => line.slice(6))).toEqual([
       'watcher + snapshots aws',
@@ -72,7 +81,11 @@ describe("while the leader's daemon is stopped, a standby", () => {
     await advanceTo('17:20');
 
     const node = snapshots().at(-1)!.slice(6);
-    expect(snapshots().filter((line) => line > '15')).toEqual([`15:15 ${node}`, `16:15 ${node}`, `17:15 ${node}`]);
+    expect(snapshots().filter((line) => line > '15')).toEqual([
+      `15:15 ${node}`,
+      `16:15 ${node}`,
+      `17:15 ${node}`,
+    ]);
     expect(sent).toEqual([`14:00 ${node} + stand_in`]);
   });
 
@@ -152,7 +165,9 @@ describe("while the leader's daemon is stopped, a standby", () => {
       'b + snapshots static',
       'b + stand_in',
     ]);
-    expect(alerts.find(({ topic }) => topic === 'stand_in')?.fix).toContain('no snapshots arrive at disk, blind, static');
+    expect(alerts.find(({ topic }) => topic === 'stand_in')?.fix).toContain(
+      'no snapshots arrive at disk, blind, static',
+    );
   });
 
   it('alerts on time with the reason if it cannot reach the leader, and never writes the canary', async () => {
@@ -185,6 +200,20 @@ describe("while the leader's daemon is stopped, a standby", () => {
     await advanceTo('14:30');
     expect(sent).toEqual(['14:15 b + snapshots aws']);
   });
+});
+
+it('leaves the first snapshot after an outage of Vault to the leader', async () => {
+  const { start, advanceTo, snapshots } = createFixture();
+  const leader = await start('leader');
+  await advanceTo('12:01');
+  const standby = await start('b');
+  for (const { vault } of [leader, standby]) vault.leaderships = [SEALED];
+  await advanceTo('14:20');
+  standby.vault.leaderships = [STANDBY];
+  await advanceTo('14:22');
+  leader.vault.leaderships = [LEADER];
+  await advanceTo('14:55');
+  expect(snapshots()).toEqual(['12:00 leader', expect.stringMatching(/^14:2. leader$/)]);
 });
 
 it("deletes none of a healthy leader's snapshots because a standby has a shorter frequency", async () => {
@@ -297,13 +326,21 @@ function createFixture(canary?: typeof CANARY) {
           },
         },
       ],
-      heartbeats: [{ id: 'beat', name: 'beat', send: async ({ problems }) => pings.push(stamp(problems || 'ok')) }],
+      heartbeats: [
+        { id: 'beat', name: 'beat', send: async ({ problems }) => pings.push(stamp(problems || 'ok')) },
+      ],
     };
   };
 
   /** Starts the loop and the notifier of a node. It is a standby, unless its name is `leader` or `watcher`. */
   const start = async (node: string, { changes, others = [], hasSlowRuns }: NodeOptions = {}) => {
-    const settings = { clock, node, canary, timeoutMs: HOUR_MS, ...(node === 'watcher' && { vault: undefined }) };
+    const settings = {
+      clock,
+      node,
+      canary,
+      timeoutMs: HOUR_MS,
+      ...(node === 'watcher' && { vault: undefined }),
+    };
     const fixture = await createClusterFixture([destinationOf(bucket, changes), ...others], settings);
     const { cluster, vault, directory, log } = fixture;
     vault.leaderships = [node === 'leader' ? LEADER : STANDBY];

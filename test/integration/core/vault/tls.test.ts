@@ -207,7 +207,11 @@ describe('TLS to Vault', () => {
     it.each([
       ['http://192.0.2.1:8200', {}, 'the token is not sent to another host without TLS'],
       ['http://127.example.invalid:8200', {}, 'the token is not sent to another host without TLS'],
-      ['https://192.0.2.1:8200', { skip_verify: true }, 'the token is not sent to another host with "tls.skip_verify"'],
+      [
+        'https://192.0.2.1:8200',
+        { skip_verify: true },
+        'the token is not sent to another host with "tls.skip_verify"',
+      ],
       ['', {}, 'does not name the URL of its leader'],
     ])('refuses the leader "%s" with %j', async (address, tls, message) => {
       const client = await createStandbyClient(address, tls);

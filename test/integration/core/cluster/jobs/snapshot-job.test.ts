@@ -287,7 +287,7 @@ describe('a run without a valid snapshot', () => {
     expect(await requestSnapshot(fixture).catch((error: unknown) => error)).toMatchObject(result);
   });
 
-  it('is refused on a standby, without reporting a problem', async () => {
+  it('is refused on a standby unless the request allows that, without reporting a problem', async () => {
     const fixture = await createClusterWith(createStorages('aws'));
     fixture.vault.leaderships = [STANDBY];
     expect(await errorOfRequest(fixture)).toMatchObject({

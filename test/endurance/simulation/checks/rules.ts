@@ -177,6 +177,11 @@ export class Rules implements Observer {
       destination !== 'disk' || this.#cluster.shape.hasCanary || leader.hasRunUndisturbed(HOUR_MS);
     const isReported =
       this.#alerts.has('snapshots', subject) || this.#alerts.has('vault', subject) || this.#alerts.isChanging;
+    // Standbys that a bucket refuses report their lack of access instead, and wait again once they have it back.
+    const recentFaults = this.#cluster.faultsWithin(this.#cluster.intervalMs(DAY_MS) + 4 * STEP_MS, subject);
+    const isLeaderAway = !leader.isRunning || leader.startedMs > nowMs - 4 * STEP_MS;
+    const isRefused = this.#alerts.has('access', subject) || !this.#cluster.faultOf(subject);
+    if (isLeaderAway && recentFaults.includes('refuses') && isRefused) return;
     const intervals = this.#cluster.shape.isOrdinary ? 1 : 2;
     if (
       nowMs - lastMs > intervals * this.#cluster.intervalMs(DAY_MS) + 4 * STEP_MS &&

@@ -60,16 +60,15 @@ export class Schedule {
       (isSlow && host.stateLostMs >= scheduled.takenMs) ||
       (isSlow && isNewLeader && scheduled.host !== host && scheduled.storedMs > electedMs - 2 * STEP_MS);
     // A stand-in can start or hand back at the moment when another node takes a snapshot, but not twice in a row.
-    const tookPrevious = (node: SimulatedHost) =>
-      earlier.some(
-        (scheduled) =>
-          scheduled.host === node && scheduled.takenMs < beganMs && scheduled.takenMs >= beganMs - everyMs,
-      );
+    const previous = earlier.filter(({ takenMs: ms }) => ms < beganMs && ms >= beganMs - everyMs);
+    const didBefore = (run: Pick<Scheduled, 'host' | 'isStandIn'>) =>
+      previous.some((scheduled) => scheduled.host === run.host && scheduled.isStandIn === run.isStandIn);
     const isHandover = (scheduled: Scheduled) =>
       (isStandIn || scheduled.isStandIn) &&
       scheduled.host !== host &&
-      scheduled.storedMs > Date.now() - STEP_MS &&
-      !(tookPrevious(host) && tookPrevious(scheduled.host));
+      // A leader's daemon that is back also retries the upload that had failed before it stopped.
+      (!isStandIn || scheduled.storedMs > Date.now() - STEP_MS) &&
+      !(didBefore({ host, isStandIn }) && didBefore(scheduled));
     const others = earlier.filter(
       (scheduled) => isInInterval(scheduled) && !isUnknown(scheduled) && !isHandover(scheduled),
     );

@@ -1,5 +1,5 @@
 // Tests a stand-in on three real nodes with mutual TLS, signatures and a canary. The rules are tested in
-// `test/integration/core/cluster/stand-in.test.ts`.
+// `test/e2e/monitoring/stand-in.test.ts`.
 
 import { expect, it, onTestFinished } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
@@ -72,26 +72,6 @@ it("continues the backups without the leader's daemon, reports losses meanwhile,
   const solved = alertsOfAll('firing').filter((alert) => ['stand_in', 'snapshots local'].includes(alert));
   expect(alertsOfAll('resolved').toSorted()).toEqual(solved.toSorted());
   expect(new Set(alertsOfAll('firing'))).toEqual(new Set([...solved, 'missing aws', 'mass_deletion']));
-  (await import('node:fs')).appendFileSync(
-    '/tmp/si_report',
-    String(await snapshotMinutes()) +
-      JSON.stringify(
-        nodes.map(({ fixture }) =>
-          fixture.webhook.received.map(({ body }) => {
-            const b = JSON.parse(body);
-            return [
-              b.at,
-              b.node,
-              b.firing.map(
-                (a: { topic: string; level: string; message: string; fix: string }) =>
-                  `${a.topic}/${a.level}: ${a.message}${a.topic === 'stand_in' ? a.fix : ''}`,
-              ),
-              b.resolved.map((a: { topic: string }) => a.topic),
-            ];
-          }),
-        ),
-      ),
-  );
 });
 
 /** Starts a daemon on each node, a minute after a full hour. The first node is the leader. */

@@ -2,18 +2,18 @@
 // share a bucket and a fake clock that starts at 12:00, and snapshots are due on the hour.
 
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
-import { KEEP_ALL } from '../../../../src/configuration/keys/retention.ts';
-import type { Destination } from '../../../../src/core/cluster/cluster.ts';
-import { snapshotJob } from '../../../../src/core/cluster/jobs/snapshot-job.ts';
-import { SnapshotError } from '../../../../src/errors.ts';
-import type { Alert } from '../../../../src/monitoring/alerts/message.ts';
-import { Notifier, type Receivers } from '../../../../src/monitoring/alerts/notifier.ts';
-import { renderMetrics } from '../../../../src/monitoring/metrics.ts';
-import { FakeClock } from '../../../support/fakes/fake-clock.ts';
-import { LEADER, LEADER_ADDRESS, STANDBY } from '../../../support/fakes/fake-vault.ts';
-import { MemoryStorage } from '../../../support/fakes/memory-storage.ts';
-import { ownedDirectory } from '../../../support/fakes/owned-directory.ts';
+import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
+import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
+import type { Destination } from '../../../src/core/cluster/cluster.ts';
+import { snapshotJob } from '../../../src/core/cluster/jobs/snapshot-job.ts';
+import { SnapshotError } from '../../../src/errors.ts';
+import type { Alert } from '../../../src/monitoring/alerts/message.ts';
+import { Notifier, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
+import { renderMetrics } from '../../../src/monitoring/metrics.ts';
+import { FakeClock } from '../../support/fakes/fake-clock.ts';
+import { LEADER, LEADER_ADDRESS, STANDBY } from '../../support/fakes/fake-vault.ts';
+import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
+import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import {
   addSnapshot,
   createClusterFixture,
@@ -21,7 +21,7 @@ import {
   snapshotNamesIn,
   startLoopWithRetention,
   startLoopWithRunningClock,
-} from '../../../support/fixtures/cluster-fixture.ts';
+} from '../../support/fixtures/cluster-fixture.ts';
 
 const CANARY = { mount: 'secret', path: 'canary', required: false };
 const UNREACHABLE = new SnapshotError('vault_unreachable', 'connection refused', { subject: 'vault' });

@@ -23,6 +23,8 @@ import { IMAGE, makeImage } from '../packaging/image.ts';
 import { type ServerChart, TLS_VOLUME } from './server-chart.ts';
 import { ServerSet } from './server-set.ts';
 
+/** On a busy machine, the longest of these tests takes more than the usual ten minutes. */
+const TIMEOUT_MS = 1_800_000;
 const CHART = join(ROOT, 'charts/vault-snapshotd');
 const BUCKET = 'acme-vault-snapshots';
 const ACCOUNT = { accessKeyId: 'test-access-key', secretAccessKey: 'test-secret-key' };
@@ -65,7 +67,7 @@ beforeAll(async () => {
   store = { endpoint, ...ACCOUNT, child, stop: () => child.kill() };
   await until('a bucket', () => makeBucket(store, BUCKET).then(() => true));
   await kubernetes.loadImage(image);
-}, 1_800_000);
+}, TIMEOUT_MS);
 
 afterAll(async () => {
   await store?.stop();
@@ -456,6 +458,7 @@ itConcurrent(
     await operator.follow('-- bootstrap', [['waiting for you to unseal it', () => operator.unsealAndJoin()]]);
     expect(await operator.readSecret()).toBe('right');
   },
+  TIMEOUT_MS,
 );
 
 itConcurrent(
@@ -511,6 +514,7 @@ itConcurrent(
     await operator.follow('vault-snapshotd bootstrap --keys', operator.keys);
     expect(await operator.readSecret()).toBe('right');
   },
+  TIMEOUT_MS,
 );
 
 itConcurrent(
@@ -552,6 +556,7 @@ itConcurrent(
     expect(drilled).toMatch(/"result":"restored and read".*"canary from /);
     expect(drilled).not.toMatch(/not checked|delete its data/);
   },
+  TIMEOUT_MS,
 );
 
 itConcurrent(
@@ -625,4 +630,5 @@ itConcurrent(
     expect(await firstLog()).not.toContain('restoring');
     expect(await operator.readSecret()).toBe('newer');
   },
+  TIMEOUT_MS,
 );

@@ -144,8 +144,8 @@ it('continues an alert on the standbys if the daemon of the leader stops after i
     '14:30 vault-2 + aws snapshots',
     '14:30 vault-1 reminder aws snapshots',
     '14:30 vault-2 reminder aws snapshots',
-    '19:54 vault-1 - aws snapshots',
-    '19:54 vault-2 - aws snapshots',
+    '19:53 vault-1 - aws snapshots',
+    '19:53 vault-2 - aws snapshots',
   ]);
 });
 
@@ -195,7 +195,7 @@ it('sends an alert when a standby has been sealed for an hour', async () => {
   expect(sent).toEqual(['13:03 vault-1 + all vault']);
 });
 
-it('sends an alert from a standby when the daemon on the leader stops', async () => {
+it('sends an alert from a standby when the daemon on the leader stops, and it cannot stand in', async () => {
   const { clock, nodes, sent } = await startDaemons(2);
   await nodes[0]!.end();
   await clock.advance(5 * HOUR_MS, 2);
@@ -205,8 +205,8 @@ it('sends an alert from a standby when the daemon on the leader stops', async ()
   expect(sent).toEqual([
     '14:00 vault-1 + aws snapshots',
     '14:00 vault-1 + gcs snapshots',
-    '17:03 vault-1 - aws snapshots',
-    '17:03 vault-1 - gcs snapshots',
+    '17:02 vault-1 - aws snapshots',
+    '17:02 vault-1 - gcs snapshots',
   ]);
 });
 

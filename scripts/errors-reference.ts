@@ -1,4 +1,4 @@
-import { ERROR_CODES, formatAdvice } from '../src/errors.ts';
+import { ERROR_CODES } from '../src/errors.ts';
 import { replaceMarkedTable } from './marked-table.ts';
 
 /** Returns docs/errors.md with a current table of error codes. The rest of that page is written by hand. */
@@ -7,7 +7,7 @@ export function withErrorTable(page: string): string {
     `\`${code}\``,
     exitCode,
     isRetryable ? 'yes' : 'no',
-    formatAdvice(advice),
+    String(advice),
   ]);
   return replaceMarkedTable(page, 'error codes', ['code', 'exit', 'can resolve itself', 'fix'], rows);
 }

@@ -3,12 +3,43 @@
 // advice. Callers branch on the code, never on the message.
 //
 // An error is made of parts: a subject, a path, a fact and advice. They only become sentences in
-// `formatMessage` and `formatAdvice`. To say something differently, use the parts, and never edit a sentence.
+// `formatMessage` and `RichText`. To say something differently, use the parts, and never edit a sentence.
 //
 // The comments call a `SnapshotError` an "expected" error. Anything else that is thrown is a bug, which
 // `toSnapshotError` reports with the code `internal` and a stack trace.
 
 import { getSystemErrorMessage } from 'node:util';
+import { linkTo } from './base/version.ts';
+
+export const TEXT_PART_TYPES = ['text', 'command', 'policy', 'guide'] as const;
+
+/** A piece of a fix. Its field names are public. */
+export interface TextPart {
+  readonly type: (typeof TEXT_PART_TYPES)[number];
+  /** The words, the command line, the rule for a policy, or the URL or installed path of the guide. */
+  readonly text: string;
+  /** Whether the plain text has this command without double quotes. */
+  readonly is_bare?: boolean;
+}
+
+/** A text with commands or guides in it. In a string and in JSON, it becomes plain text. */
+export class RichText {
+  readonly parts: readonly TextPart[];
+
+  constructor(parts: readonly TextPart[]) {
+    this.parts = parts;
+  }
+
+  toString(): string {
+    return this.parts
+      .map(({ type, text, is_bare }) => (type === 'command' && !is_bare ? `"${text}"` : text))
+      .join('');
+  }
+
+  toJSON(): string {
+    return this.toString();
+  }
+}
 
 interface CodeMeaning {
   readonly exitCode: number;
@@ -238,33 +269,80 @@ export function meaningOf(code: string): CodeMeaning {
 }
 
 /**
- * How to fix something. Our own commands are kept apart from the words around them, because an alert adds
- * `--cluster` to each. Write it as: advise`unseal Vault, then run ${cli('snapshot')}`.
+ * How to fix something. Commands and guides stay apart from the words around them, so that a terminal and the
+ * status page can show them for copying. Nothing searches a string for commands, because it can come from a
+ * server. Write it as: advise`unseal Vault, then run ${cli('snapshot')}`.
  */
-export type Advice = string | readonly (string | { readonly command: string })[];
+export type Advice = string | RichText;
 
 /** A command of this program, such as `cli('verify --all')`. */
 export function cli(command: string): Advice {
-  return [{ command }];
+  return quotedCommand(`vault-snapshotd ${command}`);
+}
+
+/** A whole command line, which is in double quotes in plain text. */
+export function quotedCommand(text: string): Advice {
+  return new RichText([{ type: 'command', text }]);
+}
+
+/** A whole command line that ends its sentence, and has no quotes around it in plain text. */
+export function bareCommand(text: string): Advice {
+  return new RichText([{ type: 'command', text, is_bare: true }]);
+}
+
+/** A rule for a Vault policy. */
+export function policyRule(text: string): Advice {
+  return new RichText([{ type: 'policy', text }]);
+}
+
+/** A page of the documentation, given by its path in the repository. */
+export function guideLink(path: string): Advice {
+  return new RichText([{ type: 'guide', text: linkTo(path) }]);
 }
 
 /** A line break in the template stands for a space. */
 export function advise(words: TemplateStringsArray, ...values: readonly (Advice | number)[]): Advice {
   const pieces = words.flatMap((word, index) => {
     const value = values[index] ?? '';
-    return [word.replace(/\n */g, ' '), ...(typeof value === 'object' ? value : [String(value)])];
+    return [word.replace(/\n */g, ' '), typeof value === 'number' ? String(value) : value];
   });
-  const isPlain = pieces.every((piece) => typeof piece === 'string');
-  return isPlain ? pieces.join('') : pieces.filter((piece) => piece !== '');
+  return joinAdvice(pieces, '');
 }
 
-/** `cluster` must be quoted for the shell. */
-export function formatAdvice(advice: Advice, cluster?: string): string {
+export function joinAdvice(pieces: readonly Advice[], separator: string): Advice {
+  if (pieces.every((piece) => typeof piece === 'string')) return pieces.join(separator);
+  const separated = pieces.flatMap((piece, index) => (index === 0 ? [piece] : [separator, piece]));
+  const parts: TextPart[] = [];
+  for (const part of separated.flatMap(textPartsOf)) {
+    const last = parts.at(-1);
+    if (part.type === 'text' && last?.type === 'text')
+      parts[parts.length - 1] = { type: 'text', text: `${last.text}${part.text}` };
+    else if (part.text !== '') parts.push(part);
+  }
+  return new RichText(parts);
+}
+
+export function textPartsOf(advice: Advice): readonly TextPart[] {
+  return typeof advice === 'string' ? [{ type: 'text', text: advice }] : advice.parts;
+}
+
+/** Returns a text that another process has sent or saved. An older version has only sent the plain string. */
+export function withParts(plain: Advice, parts: readonly TextPart[] | undefined): Advice {
+  return parts ? new RichText(parts) : plain;
+}
+
+/** Whether this is one of our commands that reads a configuration, and so takes `--config` and `--cluster`. */
+export function readsConfiguration({ type, text }: TextPart): boolean {
+  const [program, command = ''] = text.split(' ');
+  return type === 'command' && program === 'vault-snapshotd' && !['init', 'keygen', 'help'].includes(command);
+}
+
+/** Changes each command for which `readsConfiguration` holds. */
+export function editOwnCommands(advice: Advice, edit: (command: string) => string): Advice {
   if (typeof advice === 'string') return advice;
-  const flag = cluster === undefined ? '' : ` --cluster ${cluster}`;
-  return advice
-    .map((piece) => (typeof piece === 'string' ? piece : `"vault-snapshotd ${piece.command}${flag}"`))
-    .join('');
+  return new RichText(
+    advice.parts.map((part) => (readsConfiguration(part) ? { ...part, text: edit(part.text) } : part)),
+  );
 }
 
 export interface MessageParts {
@@ -318,7 +396,7 @@ export class SnapshotError extends Error {
     this.path = path;
     this.fact = fact;
     this.#advice = options.advice ?? ERROR_CODES[code].advice;
-    this.advice = formatAdvice(this.#advice);
+    this.advice = String(this.#advice);
     this.retryAfterMs = options.retryAfterMs ?? 0;
     if (options.trace) this.trace = options.trace;
   }
@@ -399,24 +477,44 @@ export function tryOrUndefined<Value>(create: () => Value): Value | undefined {
   }
 }
 
+/** How version 2.3 has sent and saved advice with our own commands. */
+type OldAdvice = readonly (string | { readonly command: string })[];
+
 /** An error as plain data, which can be shown to an operator, saved, or sent to another process. */
 export interface Fault {
   readonly code: ErrorCode;
   readonly message: string;
   readonly advice: string;
   /** Missing if `message` and `advice` say it all. Use `partsOf`. */
-  readonly parts?: ErrorParts | undefined;
+  readonly parts?: (MessageParts & { readonly advice: Advice | OldAdvice }) | undefined;
+  /** Missing if the advice is only words. It is not in `parts`, because version 2.3 could not read it there. */
+  readonly advice_parts?: readonly TextPart[] | undefined;
   /** The stack trace of a bug. Only errors with the code `internal` have one. */
   readonly trace?: StackTrace | undefined;
 }
 
-export function toFault({ code, message, advice, parts, trace }: Fault): Fault {
-  const hasParts = parts !== undefined && (parts.fact !== message || parts.advice !== advice);
-  return { code, message, advice, ...(hasParts && { parts }), ...(trace && { trace }) };
+export function toFault(fault: Fault): Fault {
+  const { code, message, advice, trace } = fault;
+  const { advice: richAdvice, ...parts } = partsOf(fault);
+  return {
+    code,
+    message,
+    advice,
+    ...(parts.fact !== message && { parts: { ...parts, advice } }),
+    ...(richAdvice instanceof RichText && { advice_parts: richAdvice.parts }),
+    ...(trace && { trace }),
+  };
 }
 
-export function partsOf({ message, advice, parts }: Fault): ErrorParts {
-  return parts ?? { fact: message, advice };
+export function partsOf({ message, advice, parts, advice_parts }: Fault): ErrorParts {
+  const saved = parts?.advice ?? advice;
+  const known = typeof saved === 'string' || saved instanceof RichText ? saved : fromOldAdvice(saved);
+  return { fact: message, ...parts, advice: withParts(known, advice_parts) };
+}
+
+function fromOldAdvice(advice: OldAdvice): Advice {
+  const pieces = advice.map((piece) => (typeof piece === 'string' ? piece : cli(piece.command)));
+  return joinAdvice(pieces, '');
 }
 
 /**

@@ -1,4 +1,4 @@
-import { type ErrorCode, type Fault, formatMessage, partsOf, type StackTrace } from '../errors.ts';
+import { type Advice, type TextPart, type ErrorCode, type Fault, formatMessage, partsOf, type StackTrace } from '../errors.ts';
 
 /**
  * An error or a warning that does not end a command. The command prints it with its result. The field names
@@ -16,16 +16,26 @@ export interface Note {
   readonly code?: ErrorCode;
   readonly message: string;
   readonly since?: string;
-  readonly fix: string;
+  readonly fix: Advice;
+  /** The parts of a `fix` that is already a plain string, as in a problem from the daemon. */
+  readonly fix_parts?: readonly TextPart[] | undefined;
+  /** The URL or the installed path of the guide that has the other cases. */
+  readonly guide?: string | undefined;
   /** The stack trace, which only an internal error has. */
   readonly stack?: StackTrace;
 }
 
 /** If the error has the same subject as the note, the message leaves it out, so that it is printed once. */
 export function toNote(subject: string | undefined, fault: Fault): Note {
-  const { code, advice: fix, trace } = fault;
-  const message = formatMessage(partsOf(fault), subject);
-  return { ...(subject && { subject }), code, message, fix, ...(trace && { stack: trace }) };
+  const { code, trace } = fault;
+  const parts = partsOf(fault);
+  const message = formatMessage(parts, subject);
+  return { ...(subject && { subject }), code, message, fix: parts.advice, ...(trace && { stack: trace }) };
+}
+
+/** Returns the public fields of a fix. One that is only words has no parts. */
+export function toFixFields(fix: Advice): { readonly fix: string; readonly fix_parts?: readonly TextPart[] } {
+  return typeof fix === 'string' ? { fix } : { fix: String(fix), fix_parts: fix.parts };
 }
 
 export function toDestinationNote(destination: string, fault: Fault): Note {

@@ -3,7 +3,7 @@
 // can be a secret.
 
 import * as v from 'valibot';
-import { isErrorCode, tryOrUndefined } from '../errors.ts';
+import { isErrorCode, TEXT_PART_TYPES, tryOrUndefined } from '../errors.ts';
 import { type Fields, isRecord } from './fields.ts';
 
 /**
@@ -32,6 +32,15 @@ export const ErrorCodeSchema = v.pipe(
   v.transform((code) => (isErrorCode(code) ? code : 'failed')),
 );
 
+/** The parts of a fix. A part of an unknown type, such as one from a later version, counts as words. */
+export const TextPartsSchema = v.array(
+  v.object({
+    type: v.fallback(v.picklist(TEXT_PART_TYPES), 'text'),
+    text: v.string(),
+    is_bare: v.exactOptional(v.boolean()),
+  }),
+);
+
 /** An error that another process has sent or saved. */
 export const FaultSchema = v.object({
   code: ErrorCodeSchema,
@@ -45,6 +54,7 @@ export const FaultSchema = v.object({
       advice: v.union([v.string(), v.array(v.union([v.string(), v.object({ command: v.string() })]))]),
     }),
   ),
+  advice_parts: v.optional(TextPartsSchema),
   trace: v.optional(v.array(v.string())),
 });
 

@@ -16,3 +16,10 @@ const DOCS_DIRECTORY = '/usr/share/doc/vault-snapshotd';
 export function linkTo(path: string): string {
   return `${SOURCE_URL || DOCS_DIRECTORY}/${path}`;
 }
+
+/** A URL stays as it is. A path loses its anchor, so that an operator can paste it into a shell. */
+export function describeLink(link: string): string {
+  const [path, anchor] = link.split('#');
+  if (!link.startsWith('/') || anchor === undefined) return link;
+  return `section "${anchor.replaceAll('-', ' ')}" in ${path}`;
+}

@@ -1,4 +1,5 @@
 import { formatBytes } from '../../base/units.ts';
+import { type Advice, advise, withParts } from '../../errors.ts';
 import { LOG_ONLY_ADVICE } from '../../monitoring/alerts/log-only.ts';
 import { listNames } from '../../monitoring/problems/problem.ts';
 import { summarizeFleet } from '../../monitoring/status.ts';
@@ -19,17 +20,17 @@ export async function run(context: CommandContext): Promise<Result> {
 }
 
 /** Returns one line for all clusters whose alerts nobody might get. */
-function noteLogOnly(clusters: DaemonStatus['clusters']): readonly string[] {
+function noteLogOnly(clusters: DaemonStatus['clusters']): readonly Advice[] {
   const names = clusters.filter(({ only_logs_alerts }) => only_logs_alerts).map(({ cluster }) => cluster);
   if (names.length === 0) return [];
   const subject = names.length === clusters.length ? 'alerts' : `alerts about ${listNames(names)}`;
-  return [`${subject} only reach the log. ${LOG_ONLY_ADVICE}`];
+  return [advise`${subject} only reach the log. ${LOG_ONLY_ADVICE}`];
 }
 
-function summarize({ now }: DaemonStatus, clusters: DaemonStatus['clusters']): readonly string[] {
+function summarize({ now }: DaemonStatus, clusters: DaemonStatus['clusters']): readonly Advice[] {
   const [only, another] = clusters;
   if (!only || another) {
-    const notes = clusters.flatMap(({ cluster, notes }) => notes.map((note) => `${cluster}: ${note}`));
+    const notes = clusters.flatMap((status) => notesOf(status).map((note) => advise`${status.cluster}: ${note}`));
     return [summarizeFleet(clusters), ...notes];
   }
 
@@ -48,12 +49,16 @@ function summarize({ now }: DaemonStatus, clusters: DaemonStatus['clusters']): r
   // Show when the daemon last checked, so that an operator who has just fixed a problem can tell whether this
   // status is from before the fix. Before the daemon's first check, `checkedAt` is the Unix epoch.
   const checked = Date.parse(checkedAt) === 0 ? '' : ` (checked ${ageSince(checkedAt)} ago)`;
-  const lines = [`${cluster}: ${word.toLowerCase()}: ${sentence}`, `${node}: ${role}: ${reason}${checked}`];
+  const lines: Advice[] = [`${cluster}: ${word.toLowerCase()}: ${sentence}`, `${node}: ${role}: ${reason}${checked}`];
   if (drill?.succeeded_at) {
     const took = drill.success_seconds === null ? '' : `, took ${drill.success_seconds} s`;
     const size = drill.success_bytes === null ? '' : ` for ${formatBytes(drill.success_bytes)}`;
     lines.push(`last successful restore drill: ${ageSince(drill.succeeded_at)} ago${took}${size}`);
   }
-  if (emergency_kit) lines.push(emergency_kit);
-  return [...lines, ...only.notes];
+  if (emergency_kit) lines.push(withParts(emergency_kit, only.emergency_kit_parts));
+  return [...lines, ...notesOf(only)];
+}
+
+function notesOf({ notes, notes_parts }: DaemonStatus['clusters'][number]): readonly Advice[] {
+  return notes.map((note, index) => withParts(note, notes_parts?.[index]));
 }

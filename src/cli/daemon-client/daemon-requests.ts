@@ -4,7 +4,7 @@
 // use.
 
 import * as v from 'valibot';
-import { Count, DateString, FaultSchema, type Parsed } from '../../base/schema.ts';
+import { Count, DateString, FaultSchema, type Parsed, TextPartsSchema } from '../../base/schema.ts';
 import { ClusterStateSchema } from '../../core/cluster/state/cluster-state.ts';
 import { ManifestSchema } from '../../core/snapshot/manifest.ts';
 import { LastDrillSchema } from '../../core/storage/snapshots/markers.ts';
@@ -39,6 +39,9 @@ const ClusterStatusSchema = v.object({
   emergency_kit: v.optional(v.string()),
   only_logs_alerts: ClusterStateSchema.entries.only_logs_alerts,
   notes: v.array(v.string()),
+  // A daemon of version 2.3 only sends the plain strings.
+  emergency_kit_parts: v.optional(TextPartsSchema),
+  notes_parts: v.optional(v.array(TextPartsSchema)),
 });
 
 const StatusResponse = v.object({ now: DateString, clusters: v.array(ClusterStatusSchema) });

@@ -2,16 +2,17 @@
 // terminal, the text fits the width. In a pipe, nothing is wrapped. stdout and stderr each count by themselves.
 //
 // - `print.ts`, this file, has the functions that commands call.
-// - `wrap.ts` wraps text and finds the commands in it, `table.ts` lays out rows, and `format-cell.ts` formats
+// - `wrap.ts` wraps text around its commands, `table.ts` lays out rows, and `format-cell.ts` formats
 //   their values.
 //
 // The packages that measure text load Unicode tables. So code that the daemon loads imports this folder lazily.
 
 import { type Host, isJournal } from '../../base/host.ts';
-import type { Note } from '../../base/note.ts';
+import { type Note, toFixFields } from '../../base/note.ts';
 import { toOneLine, toPrintableJson } from '../../base/text/one-line.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
-import { ERROR_CODES, type SnapshotError } from '../../errors.ts';
+import { describeLink } from '../../base/version.ts';
+import { type Advice, ERROR_CODES, editOwnCommands, RichText, type SnapshotError, textPartsOf, withParts } from '../../errors.ts';
 import { exitCodeOf, type Result } from '../result.ts';
 import { describeAge, formatCell } from './format-cell.ts';
 import { renderRows } from './table.ts';
@@ -28,7 +29,7 @@ interface Screen {
 /** Prints the result of a command to stdout. */
 export function printResult({ otherProblems = [], ...result }: Result, isJson: boolean, host: Host): void {
   if (isJson) {
-    const problems = [...result.problems, ...otherProblems];
+    const problems = [...result.problems, ...otherProblems].map((note) => ({ ...note, ...toFixFields(note.fix) }));
     host.out(`${toPrintableJson(JSON.stringify({ ...result, problems, exit_code: exitCodeOf(result) }))}\n`);
     return;
   }
@@ -43,23 +44,23 @@ export function printPlan(plan: Result, host: Host): void {
 }
 
 /** Prints an error that ended a command before it had a result. */
-export function printError({ message, advice, code, trace = [] }: SnapshotError, host: Host): void {
+export function printError({ message, parts, code, trace = [] }: SnapshotError, host: Host): void {
   const screen = screenOf(host, host.isStderrTerminal);
   const { width, paint } = screen;
   const lines: string[] = [];
   for (const line of message.split('\n'))
     lines.push(...wrapText('', `${paint('red', 'vault-snapshotd:')} ${toOneLine(line)} (${code})`, width));
   for (const frame of trace) lines.push(`    ${toOneLine(frame)}`);
-  if (isHelpful(advice)) lines.push(...renderFix('fix: ', advice, screen));
+  if (isHelpful(parts.advice)) lines.push(...renderFix('fix: ', parts.advice, screen));
   // The systemd journal reads the prefix <3> as the priority "error".
   const priority = isJournal(host) ? '<3>' : '';
   for (const line of lines) host.err(`${priority}${line}\n`);
 }
 
 /** Prints a progress note or a warning to stderr. If it wraps, its lines are aligned after `label`. */
-export function printNotice(text: string, host: Host, label = ''): void {
+export function printNotice(text: Advice, host: Host, label = ''): void {
   const { width } = screenOf(host, host.isStderrTerminal);
-  host.err(`${wrapText(label, toOneLine(text), width).join('\n')}\n`);
+  host.err(`${wrapText(label, sanitize(text), width).join('\n')}\n`);
 }
 
 /** Prints a question to stderr, and leaves the cursor after it. A line break before it is kept. */
@@ -78,19 +79,25 @@ function screenOf(host: Host, isTerminal: boolean): Screen {
   return { width: host.columns(), paint, configFlag: config && `--config ${toShellWord(config)}` };
 }
 
-/** Matches one of our commands that reads a configuration, but does not name one. */
-const COMMAND_WITHOUT_CONFIG = /"vault-snapshotd (?!init|keygen|[^"]*(?:--config|--help))/g;
+function renderFix(label: string, fix: Advice, { width, configFlag }: Screen): readonly string[] {
+  const addConfig = (command: string) => {
+    const [program, ...words] = command.split(' ');
+    return !configFlag || words.includes('--config') ? command : [program, configFlag, ...words].join(' ');
+  };
+  return wrapText(label, sanitize(editOwnCommands(fix, addConfig)), width);
+}
 
-function renderFix(label: string, fix: string, { width, configFlag }: Screen): readonly string[] {
-  const text = configFlag ? fix.replace(COMMAND_WITHOUT_CONFIG, (start) => `${start}${configFlag} `) : fix;
-  return wrapText(label, toOneLine(text), width);
+/** Applies `toOneLine` to each part of a text. */
+function sanitize(advice: Advice): Advice {
+  if (typeof advice === 'string') return toOneLine(advice);
+  return new RichText(advice.parts.map((part) => ({ ...part, text: toOneLine(part.text) })));
 }
 
 function renderResult({ summary = [], rows, problems }: Result, screen: Screen, now: Date): string {
   const { width, paint } = screen;
   const notes = problems.map((note) => renderNote(note, screen, now));
   const sections = [
-    summary.flatMap((line) => renderSummaryLine(toOneLine(line), width)),
+    summary.flatMap((line) => renderSummaryLine(sanitize(line), width)),
     renderRows(rows, width, now, (header) => paint('bold', header)),
     // Wrapped notes are paragraphs, which need an empty line between them.
     ...(width === UNLIMITED_WIDTH ? [notes.flat()] : notes),
@@ -100,14 +107,16 @@ function renderResult({ summary = [], rows, problems }: Result, screen: Screen, 
 }
 
 /** The lines of a numbered step are aligned after its number. */
-function renderSummaryLine(line: string, width: number): readonly string[] {
-  const [number = ''] = /^\d+\. /.exec(line) ?? [];
-  return wrapText(number, line.slice(number.length), width);
+function renderSummaryLine(line: Advice, width: number): readonly string[] {
+  const [first, ...others] = textPartsOf(line);
+  const [number] = /^\d+\. /.exec(first?.text ?? '') ?? [];
+  if (!first || !number) return wrapText('', line, width);
+  return wrapText(number, new RichText([{ ...first, text: first.text.slice(number.length) }, ...others]), width);
 }
 
 function renderNote(note: Note, screen: Screen, now: Date): readonly string[] {
   const { width, paint } = screen;
-  const { code, cluster, destination, subject, message, since, fix, stack = [] } = note;
+  const { code, cluster, destination, subject, message, since, fix, fix_parts, guide, stack = [] } = note;
   const sentence = toOneLine(
     [cluster, destination, subject, message].filter((part) => part !== undefined).join(': '),
   );
@@ -118,7 +127,8 @@ function renderNote(note: Note, screen: Screen, now: Date): readonly string[] {
     const age = describeAge('since', now.getTime() - Date.parse(since));
     lines.push(`      since: ${formatCell('since', since, now)} (${age})`);
   }
-  if (isHelpful(fix)) lines.push(...renderFix('      fix: ', fix, screen));
+  if (isHelpful(fix)) lines.push(...renderFix('      fix: ', withParts(fix, fix_parts), screen));
+  if (guide) lines.push(...wrapText('      guide: ', toOneLine(describeLink(guide)), width));
   return lines;
 }
 
@@ -126,8 +136,8 @@ function renderNote(note: Note, screen: Screen, now: Date): readonly string[] {
  * Whether the advice is worth printing. The default advice for a usage error is left out, because the message
  * of such an error already says what to do.
  */
-function isHelpful(advice: string): boolean {
-  return advice !== ERROR_CODES.usage.advice;
+function isHelpful(advice: Advice): boolean {
+  return String(advice) !== String(ERROR_CODES.usage.advice);
 }
 
 const COLORS = { bold: 1, red: 31, yellow: 33 } as const;

@@ -3,12 +3,11 @@
 //
 //   fix: correct the configuration, then run
 //          vault-snapshotd check --offline
-//
-// Commands are recognized in the finished text, because a fix can also come from the daemon or a saved state.
-// To be recognized, a command must be in double quotes, or follow "run" or a colon and end its sentence.
 
 import stringWidth from 'string-width';
 import wrapAnsi from 'wrap-ansi';
+import { isCode, toBlockLayout } from '../../base/text/code-blocks.ts';
+import { type Advice, textPartsOf } from '../../errors.ts';
 
 /** The width of a pipe or a file, where nothing is wrapped because people search it with grep. */
 export const UNLIMITED_WIDTH = Number.POSITIVE_INFINITY;
@@ -16,26 +15,11 @@ export const UNLIMITED_WIDTH = Number.POSITIVE_INFINITY;
 const INDENT = '  ';
 const NO_BREAK_SPACE = '\u00a0';
 
-/** These words never begin an ordinary sentence, unlike `vault` in "vault is sealed". So they need no quotes. */
-const UNAMBIGUOUS_PROGRAMS =
-  'vault-snapshotd|(?:vault|bao) (?:(?:secrets|auth) disable|kv undelete|namespace create)|sudo|sh -c|chmod|chown|chgrp|ln|for file in';
-const OTHER_PROGRAMS =
-  'vault|bao|systemctl|journalctl|timedatectl|kubectl|restic|rustic|aws|az|gcloud|openssl|ssh-keygen';
-/** Matches a character of a command, or a whole word that `toShellWord` has quoted. */
-const SHELL_TEXT = String.raw`(?:'[^']*'|\\'|[^'"\\])`;
-const END_OF_SENTENCE = String.raw`$|\. [A-Z]|, (?:then|and|or) |; nothing was | \([a-z_]+\)$`;
-
-const QUOTED_COMMAND = `"((?:${UNAMBIGUOUS_PROGRAMS}|${OTHER_PROGRAMS}) ${SHELL_TEXT}+)"`;
-const BARE_COMMAND = `(?<=: |\\b[Rr]un )((?:${UNAMBIGUOUS_PROGRAMS}) (?:${SHELL_TEXT}|")+?)(?=${END_OF_SENTENCE})`;
-const POLICY_RULE = String.raw`(path "[^"]+" \{ capabilities = \[[^\]]+\] \})`;
-/** Matches a command or a policy rule with the punctuation after it, which would otherwise begin the next line. */
-const COMMAND = new RegExp(`(?:${QUOTED_COMMAND}|${BARE_COMMAND}|${POLICY_RULE})[.,:;]?`, 'g');
-
 /**
  * Returns the lines of a text. The first one begins with `label`, and the others are indented by the label's
  * width, or a little if there is none. Only a command or a single word can make a line wider than `width`.
  */
-export function wrapText(label: string, text: string, width: number): readonly string[] {
+export function wrapText(label: string, text: Advice, width: number): readonly string[] {
   if (width === UNLIMITED_WIDTH) return [`${label}${text}`];
   const indent = ' '.repeat(stringWidth(label)) || INDENT;
   const lines: string[] = [];
@@ -56,14 +40,17 @@ export function wrapText(label: string, text: string, width: number): readonly s
     lines.push(`${spaces.length + stringWidth(line) <= width ? spaces : INDENT}${line}`);
   };
 
-  let position = 0;
-  for (const match of text.matchAll(COMMAND)) {
-    const [whole, quoted, bare, policyRule] = match;
-    addWords(text.slice(position, match.index));
-    addIndented(`${indent}${INDENT}`, (quoted ?? bare ?? policyRule)!);
-    position = match.index + whole.length;
+  let words = '';
+  for (const part of toBlockLayout(textPartsOf(text))) {
+    if (isCode(part)) {
+      addWords(words);
+      addIndented(`${indent}${INDENT}`, part.text);
+      words = '';
+    } else {
+      words += part.text;
+    }
   }
-  addWords(text.slice(position));
+  addWords(words);
   return lines.length > 0 ? lines : [label.trimEnd()];
 }
 

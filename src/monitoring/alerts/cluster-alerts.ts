@@ -14,7 +14,8 @@
 // in `ids`, and PagerDuty as the `dedup_key`. `publicIdOf` is in `message.ts`.
 
 import type { ClusterState } from '../../core/cluster/state/cluster-state.ts';
-import { formatSharedFix } from '../problems/fix.ts';
+import { textPartsOf } from '../../errors.ts';
+import { toSharedFix } from '../problems/fix.ts';
 import type { Problem } from '../problems/problem.ts';
 import { runChecks, toProblem } from '../problems/problems.ts';
 import { isNodeProblem, isReporter } from '../problems/reporter.ts';
@@ -39,8 +40,9 @@ export function findAlerts(state: ClusterState, now: Date, skipDelays: boolean):
   const { cluster, key } = state;
   const all = runChecks(state, now).map((draft) => {
     const problem = toProblem(draft, state);
-    const shared_fix = formatSharedFix(draft.advice, state);
-    return { id: alertIdOf(state, problem), ...problem, ...(shared_fix && { shared_fix }), cluster, key };
+    const shared = toSharedFix(draft.advice, state);
+    const sharedFields = shared && { shared_fix: String(shared), shared_fix_parts: textPartsOf(shared) };
+    return { id: alertIdOf(state, problem), ...problem, ...sharedFields, cluster, key };
   });
   const toSend = all.filter((alert) => {
     // The topic `notify` means that alerts cannot be delivered. An alert about that problem would not arrive

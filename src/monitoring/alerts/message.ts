@@ -1,11 +1,11 @@
 import * as v from 'valibot';
-import type { Parsed } from '../../base/schema.ts';
+import { type Parsed, TextPartsSchema } from '../../base/schema.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
 import { formatCount, formatTime } from '../../base/units.ts';
-import { linkTo } from '../../base/version.ts';
+import { describeLink } from '../../base/version.ts';
 import { ClusterStateSchema, type Time } from '../../core/cluster/state/cluster-state.ts';
 import { formatRemainder, listNames, ProblemSchema, sentenceOf } from '../problems/problem.ts';
-import { rulesOfTopic } from '../problems/topics.ts';
+import { guideOfTopic } from '../problems/topics.ts';
 
 export const AlertSchema = v.object({
   ...ProblemSchema.entries,
@@ -17,6 +17,7 @@ export const AlertSchema = v.object({
   id: v.string(),
   /** Replaces `fix` in a message about several clusters with this problem. */
   shared_fix: v.optional(v.string()),
+  shared_fix_parts: v.optional(TextPartsSchema),
   /** Why the alert was closed although the problem might still exist, such as a removed destination. */
   reason: v.optional(v.string()),
 });
@@ -65,12 +66,12 @@ function groupNotices(notices: readonly Notice[]) {
     JSON.stringify([kind, topic, destination, code, topic === 'mass_deletion' && key]),
   );
   return [...groups.values()].map((group) => {
-    const { id: _, cluster: __, key: ___, shared_fix, ...first } = group[0]!;
+    const { id: _, cluster: __, key: ___, shared_fix, shared_fix_parts, ...first } = group[0]!;
     return {
       ids: group.map(publicIdOf),
       ...first,
-      fix: group.length > 1 ? (shared_fix ?? first.fix) : first.fix,
-      guide: linkTo(`docs/troubleshooting.md#${rulesOfTopic(first.topic).guide}`),
+      ...(group.length > 1 && shared_fix !== undefined && { fix: shared_fix, fix_parts: shared_fix_parts }),
+      guide: guideOfTopic(first.topic),
       clusters: group.map(({ cluster }) => cluster),
     };
   });
@@ -119,12 +120,5 @@ function titleOf(group: Group): string {
 function detailLinesOf({ kind, clusters, since, fix, guide }: Group): readonly string[] {
   const names = clusters.length === 1 ? [] : [`clusters: ${listNames(clusters)}`];
   if (kind === 'resolved') return names;
-  return [...names, `since: ${formatTime(new Date(since))}`, `fix: ${fix}`, `guide: ${describeGuide(guide)}`];
-}
-
-/** A URL stays as it is. A path loses its anchor, so that an operator can paste it into a shell. */
-function describeGuide(guide: string): string {
-  if (!guide.startsWith('/')) return guide;
-  const [path, anchor = ''] = guide.split('#');
-  return `section "${anchor.replaceAll('-', ' ')}" in ${path}`;
+  return [...names, `since: ${formatTime(new Date(since))}`, `fix: ${toOneLine(fix)}`, `guide: ${describeLink(guide)}`];
 }

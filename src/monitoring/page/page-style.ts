@@ -20,7 +20,7 @@ body {
   font: 1rem/1.45 system-ui, "Segoe UI", Roboto, "Helvetica Neue", "Liberation Sans", Arial, sans-serif;
   font-variant-numeric: tabular-nums; overflow-wrap: anywhere; -webkit-text-size-adjust: 100%;
 }
-small, dt, header p, footer, thead th, .none, .legend { color: var(--dim); font-size: .8125rem; font-weight: 400; }
+small, dt, header p, footer, thead th, .none, .legend, .guide { color: var(--dim); font-size: .8125rem; font-weight: 400; }
 header {
   display: flex; flex-wrap: wrap; justify-content: space-between; gap: .25rem 1.5rem; align-items: baseline;
   padding: 1rem 0;
@@ -57,6 +57,15 @@ li {
   border-radius: .5rem; padding: .65rem .9rem; margin-top: .5rem;
 }
 strong { color: var(--tone); font-weight: 600; }
+/* One click selects a whole command. It only wraps between words, unless a word is wider than the screen. */
+code {
+  display: block; margin: .35rem 0; padding: .45rem .6rem; border-radius: .35rem; background: var(--track);
+  font: .875rem/1.45 ui-monospace, Menlo, Consolas, "Liberation Mono", monospace;
+  white-space: pre-wrap; -webkit-user-select: all; user-select: all;
+}
+code span { display: inline-block; max-width: 100%; }
+a { color: inherit; }
+.guide { margin-top: .35rem; }
 
 table { width: 100%; border-collapse: collapse; margin: 1.25rem 0; }
 th, td { text-align: left; vertical-align: top; padding: .6rem 1rem .6rem 0; border-bottom: 1px solid var(--line); }

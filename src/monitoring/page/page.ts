@@ -3,12 +3,14 @@
 // values.
 
 import { hash } from 'node:crypto';
+import { isCode, toBlockLayout } from '../../base/text/code-blocks.ts';
 import { DAY_MS, formatBytes, formatCount, formatDuration, formatTime } from '../../base/units.ts';
-import { COMMIT, VERSION } from '../../base/version.ts';
+import { COMMIT, describeLink, VERSION } from '../../base/version.ts';
 import { lastSnapshot } from '../../core/cluster/due.ts';
 import { type ClusterState, latestDrill, type Time, toTime } from '../../core/cluster/state/cluster-state.ts';
 import { describeUnknownContents } from '../../core/snapshot/archive/unknown-contents.ts';
 import type { StoredSnapshot } from '../../core/snapshot/stored-snapshot.ts';
+import { type TextPart, textPartsOf } from '../../errors.ts';
 import { type Problem, sentenceOf } from '../problems/problem.ts';
 import { type ClusterSummary, summarizeCluster } from '../problems/problems.ts';
 import { destinationRows } from '../status.ts';
@@ -71,10 +73,29 @@ ${renderFacts(summary, now)}
 }
 
 function renderProblem(problem: Problem): Markup {
-  const { level, since, fix } = problem;
+  const { level, since, fix, fix_parts = textPartsOf(fix), guide } = problem;
   return html`<li class="${level}"><p>${renderBadge(level)} <strong><bdi>${sentenceOf(problem)}</bdi></strong>
 <small>since ${renderExactTime(since)}</small></p>
-<p>Fix: <bdi>${fix}</bdi></p></li>`;
+<p>Fix: ${renderFix(fix_parts)}</p>
+${guide && html`<p class="guide">Guide: ${renderLink(guide, describeLink(guide))}</p>`}</li>`;
+}
+
+function renderFix(parts: readonly TextPart[]): readonly Markup[] {
+  return toBlockLayout(parts).map((part) => {
+    if (isCode(part)) return renderCode(part.text);
+    return part.type === 'guide' ? renderLink(part.text, part.text) : html`<bdi>${part.text}</bdi>`;
+  });
+}
+
+/** Each word has its own element, because a browser would otherwise break the line after a hyphen. */
+function renderCode(code: string): Markup {
+  const words = code.split(' ').map((word, index) => html`${index > 0 ? ' ' : ''}<span>${word}</span>`);
+  return html`<code>${words}</code>`;
+}
+
+/** A browser cannot open an installed file, so its path is only named. */
+function renderLink(link: string, label: string): Markup {
+  return link.startsWith('https://') ? html`<a href="${link}" rel="noreferrer">${label}</a>` : html`${label}`;
 }
 
 function renderDestinations(summary: ClusterSummary, now: Date): Markup {

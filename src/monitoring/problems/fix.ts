@@ -5,7 +5,7 @@
 
 import { toShellWord } from '../../base/text/shell-word.ts';
 import type { ClusterState, Failure } from '../../core/cluster/state/cluster-state.ts';
-import { type Advice, advise, cli, formatAdvice } from '../../errors.ts';
+import { type Advice, advise, cli, editOwnCommands, quotedCommand, readsConfiguration, textPartsOf } from '../../errors.ts';
 import { type Cause, toCause } from './problem.ts';
 
 /**
@@ -42,8 +42,8 @@ export function addRetry(advice: Advice, state: ClusterState, command: RetryComm
     const reload = describeReload(state);
     return reload === undefined ? advice : advise`${advice}. Then ${reload}`;
   }
-  const last = advice.at(-1);
-  const isAlreadyLastStep = typeof last === 'object' && last.command === command;
+  const last = textPartsOf(advice).at(-1);
+  const isAlreadyLastStep = last?.type === 'command' && last.text === `vault-snapshotd ${command}`;
   return isAlreadyLastStep ? advice : advise`${advice}. Then run ${cli(command)}`;
 }
 
@@ -56,23 +56,24 @@ export function addReload(advice: Advice, state: ClusterState): Advice {
  * Says how to make the daemon reload its configuration. Returns undefined in Kubernetes or if there is no
  * daemon, because a changed configuration then applies by itself.
  */
-function describeReload({ supervisor, role }: ClusterState): string | undefined {
+function describeReload({ supervisor, role }: ClusterState): Advice | undefined {
   const isWatcher = role === 'watcher';
-  if (supervisor === 'systemd') return `run "systemctl reload vault-snapshotd${isWatcher ? '-watch' : ''}"`;
+  if (supervisor === 'systemd') return advise`run ${quotedCommand(`systemctl reload vault-snapshotd${isWatcher ? '-watch' : ''}`)}`;
   if (supervisor === 'other') return `send SIGHUP to the ${isWatcher ? 'watcher' : 'daemon'}`;
   return undefined;
 }
 
 /**
- * Writes the fix. If the configuration has several clusters, each command gets `--cluster`. Otherwise, it
- * would fail, or even sign or delete the snapshots of all clusters.
+ * If the configuration has several clusters, each command gets `--cluster`. Otherwise, it would fail, or even
+ * sign or delete the snapshots of all clusters.
  */
-export function formatFix(advice: Advice, { key }: ClusterState): string {
-  return formatAdvice(advice, key === '' ? undefined : toShellWord(key));
+export function addClusterFlag(advice: Advice, { key }: ClusterState): Advice {
+  return key === '' ? advice : editOwnCommands(advice, (command) => `${command} --cluster ${toShellWord(key)}`);
 }
 
-/** Writes the fix for a message about several clusters. Returns undefined if the usual fix fits them all. */
-export function formatSharedFix(advice: Advice, { key }: ClusterState): string | undefined {
-  if (key === '' || typeof advice === 'string') return undefined;
-  return `${formatAdvice(advice, 'CLUSTER')}. Repeat the commands with each of the clusters as CLUSTER`;
+/** Returns the fix for a message about several clusters, or undefined if the usual fix fits them all. */
+export function toSharedFix(advice: Advice, { key }: ClusterState): Advice | undefined {
+  if (key === '' || !textPartsOf(advice).some(readsConfiguration)) return undefined;
+  const general = editOwnCommands(advice, (command) => `${command} --cluster CLUSTER`);
+  return advise`${general}. Repeat the commands with each of the clusters as CLUSTER`;
 }

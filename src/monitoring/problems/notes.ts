@@ -14,23 +14,23 @@ import {
   UNKNOWN_CONTENTS_ADVICE,
 } from '../../core/snapshot/archive/unknown-contents.ts';
 import { timeOfFile } from '../../core/snapshot/name.ts';
-import { cli } from '../../errors.ts';
-import { formatFix } from './fix.ts';
+import { type Advice, advise, cli } from '../../errors.ts';
+import { addClusterFlag } from './fix.ts';
 
 /** Says why destinations keep more snapshots than the setting `retain` asks for. That is no problem. */
-export function describeExtraRetention(state: ClusterState, now: Date): readonly string[] {
+export function describeExtraRetention(state: ClusterState, now: Date): readonly Advice[] {
   return state.destinations.flatMap((destination) => {
     const notes = [describeLowerRetain(destination, state), describeLatestBreak(destination, now)];
-    return notes.filter((note) => note !== undefined).map((note) => `${destination.name}: ${note}`);
+    return notes.filter((note) => note !== undefined).map((note) => advise`${destination.name}: ${note}`);
   });
 }
 
-function describeLowerRetain({ catalog }: DestinationState, state: ClusterState): string | undefined {
+function describeLowerRetain({ catalog }: DestinationState, state: ClusterState): Advice | undefined {
   if (!catalog?.retain || !catalog.lower_retain) return undefined;
   const { retain, node, applies_at } = catalog.lower_retain;
   const change = `"retain" on ${node} keeps ${describePolicy(retain)} instead of ${describePolicy(catalog.retain)}`;
-  const command = formatFix(cli('prune'), state);
-  return `${change}. That applies ${describeStart(applies_at)}, or when you run ${command} there`;
+  const command = addClusterFlag(cli('prune'), state);
+  return advise`${change}. That applies ${describeStart(applies_at)}, or when you run ${command} there`;
 }
 
 function describeLatestBreak(destination: DestinationState, now: Date): string | undefined {
@@ -46,10 +46,10 @@ function describeLatestBreak(destination: DestinationState, now: Date): string |
  * Says that the latest snapshot is from a newer server. This is not an alert, because the snapshots are
  * intact, and there might be no update yet that could resolve it.
  */
-export function describeUncheckedContents({ destinations }: ClusterState): readonly string[] {
+export function describeUncheckedContents({ destinations }: ClusterState): readonly Advice[] {
   const files = lastSnapshot(destinations)?.manifest?.unknown_contents;
   if (!files?.length) return [];
-  return [`latest snapshot: ${describeUnknownContents(files)}`, `to do: ${UNKNOWN_CONTENTS_ADVICE}`];
+  return [`latest snapshot: ${describeUnknownContents(files)}`, advise`to do: ${UNKNOWN_CONTENTS_ADVICE}`];
 }
 
 /**
@@ -57,7 +57,7 @@ export function describeUncheckedContents({ destinations }: ClusterState): reado
  * without the KMS that auto-unseals Vault. Returns undefined if there is no kit or no snapshot, or if the
  * cluster uses a Shamir seal.
  */
-export function describeKit(state: ClusterState): string | undefined {
+export function describeKit(state: ClusterState): Advice | undefined {
   const kit = latestDrill(state.destinations)?.kit;
   const latest = lastSnapshot(state.destinations)?.manifest;
   if (!kit || !latest || latest.seal_type === 'shamir') return undefined;
@@ -68,5 +68,5 @@ export function describeKit(state: ClusterState): string | undefined {
   // might only have been encrypted again, so the kit might still work.
   return kit.kms_fingerprint && kit.kms_fingerprint === latest.kms_fingerprint
     ? `${name} does not open the latest snapshot, because the root key was rotated: create a new kit`
-    : `${name} was not tested since the KMS key changed: run "vault-snapshotd drill --without-kms"`;
+    : advise`${name} was not tested since the KMS key changed: run ${cli('drill --without-kms')}`;
 }

@@ -1,5 +1,5 @@
 import * as v from 'valibot';
-import { DateString, ErrorCodeSchema, type Parsed } from '../../base/schema.ts';
+import { DateString, ErrorCodeSchema, type Parsed, TextPartsSchema } from '../../base/schema.ts';
 import { formatCount } from '../../base/units.ts';
 import type { Failure } from '../../core/cluster/state/cluster-state.ts';
 import { type Advice, type ErrorParts, formatMessage, partsOf } from '../../errors.ts';
@@ -22,12 +22,16 @@ export const ProblemSchema = v.object({
   count: v.optional(v.number()),
   since: DateString,
   fix: v.string(),
+  /** Missing if the fix is only words, or comes from version 2.3. */
+  fix_parts: v.optional(TextPartsSchema),
+  /** The URL or the installed path of the guide to this topic. Version 2.3 does not send it. */
+  guide: v.optional(v.string()),
 });
 
 export type Problem = Parsed<typeof ProblemSchema>;
 
 /** A problem whose fix is not written yet, because its commands depend on who gets it. */
-export interface ProblemDraft extends Omit<Problem, 'fix'> {
+export interface ProblemDraft extends Omit<Problem, 'fix' | 'fix_parts' | 'guide'> {
   readonly advice: Advice;
 }
 

@@ -6,20 +6,22 @@
 // - `snapshot-problems.ts` checks that new snapshots arrive. `destination-problems.ts` checks the stored
 //   snapshots, which can be missing or damaged. `job-problems.ts` and `node-problems.ts` check the rest.
 // - `lost-snapshot-advice.ts` writes the fixes for missing and damaged snapshots. `fix.ts` adds the steps that many fixes
-//   share, such as a reload, and turns a fix into text.
+//   share, such as a reload, and the flag `--cluster`.
 // - `topics.ts` says when an alert is sent and resolved, and `reporter.ts` says which node sends it.
 // - `notes.ts` writes the lines of the status that are not problems.
 
+import { toFixFields } from '../../base/note.ts';
 import { formatCount, formatDuration } from '../../base/units.ts';
 import { lastSnapshot } from '../../core/cluster/due.ts';
 import type { ClusterState } from '../../core/cluster/state/cluster-state.ts';
 import { checkDestinationContents, checkMassDeletions } from './destination-problems.ts';
-import { formatFix } from './fix.ts';
+import { addClusterFlag } from './fix.ts';
 import { checkCanaryWrites, checkDrill, checkJobs, checkProcess } from './job-problems.ts';
 import { checkNode } from './node-problems.ts';
 import { formatRemainder, listNames, type Problem, type ProblemDraft, sentenceOf } from './problem.ts';
 import { visibleDestinations } from './reporter.ts';
 import { checkSnapshots } from './snapshot-problems.ts';
+import { guideOfTopic } from './topics.ts';
 
 /** Returns all problems of a cluster, worst first. The result only depends on the state and the time. */
 export function findProblems(state: ClusterState, now: Date): readonly Problem[] {
@@ -27,7 +29,7 @@ export function findProblems(state: ClusterState, now: Date): readonly Problem[]
 }
 
 export function toProblem({ advice, ...draft }: ProblemDraft, state: ClusterState): Problem {
-  return { ...draft, fix: formatFix(advice, state) };
+  return { ...draft, ...toFixFields(addClusterFlag(advice, state)), guide: guideOfTopic(draft.topic) };
 }
 
 export function runChecks(state: ClusterState, now: Date): readonly ProblemDraft[] {

@@ -2,6 +2,7 @@
 // file has the alerting rules of each topic. The names are public, because receivers route alerts by them.
 
 import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
+import { linkTo } from '../../base/version.ts';
 import type { JobName } from '../../core/cluster/jobs/job.ts';
 
 export interface TopicRules {
@@ -173,6 +174,10 @@ const UNKNOWN_TOPIC: TopicRules = {
 
 export function rulesOfTopic(topic: string): TopicRules {
   return isTopic(topic) ? TOPICS[topic] : UNKNOWN_TOPIC;
+}
+
+export function guideOfTopic(topic: string): string {
+  return linkTo(`docs/troubleshooting.md#${rulesOfTopic(topic).guide}`);
 }
 
 function isTopic(name: string): name is Topic {

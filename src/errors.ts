@@ -9,7 +9,6 @@
 // `toSnapshotError` reports with the code `internal` and a stack trace.
 
 import { getSystemErrorMessage } from 'node:util';
-import { linkTo } from './base/version.ts';
 
 export const TEXT_PART_TYPES = ['text', 'command', 'policy', 'guide'] as const;
 
@@ -47,16 +46,13 @@ interface CodeMeaning {
   readonly advice: Advice;
 }
 
-export const LOST_QUORUM_ADVICE =
-  'If no node is active, the cluster has lost its quorum: see docs/recover.md#3-has-a-disk-survived';
-
 /**
  * All error codes. They are public and never change their meaning. There is a code for each case that a
  * script, a retry or an alert has to distinguish. Errors that only differ in their fix share a code.
  */
 const MEANINGS = {
   failed: { exitCode: 1, advice: 'check the log lines before this one' },
-  usage: { exitCode: 2, advice: 'run "vault-snapshotd help" for the commands and flags' },
+  usage: { exitCode: 2, advice: advise`run ${cli('help')} for the commands and flags` },
   internal: { exitCode: 70, advice: 'report this bug and attach the log' },
   stopped: { exitCode: 143, advice: 'run the command again' },
   run_timeout: {
@@ -102,7 +98,8 @@ const MEANINGS = {
   },
   vault_denied: {
     exitCode: 77,
-    advice: 'add this to the token\'s policy: path "sys/storage/raft/snapshot" { capabilities = ["read"] }',
+    advice: advise`add this to the token's policy:
+      ${policyRule('path "sys/storage/raft/snapshot" { capabilities = ["read"] }')}`,
   },
   vault_login_failed: {
     exitCode: 77,
@@ -250,8 +247,8 @@ const MEANINGS = {
     exitCode: 69,
     isRetryable: true,
     advice:
-      'start the daemon, for example with "systemctl start vault-snapshotd". If it is running, ' +
-      "pass its --config file and run this command as root or as the daemon's user",
+      advise`start the daemon, for example with ${quotedCommand('systemctl start vault-snapshotd')}.
+        If it is running, pass its --config file and run this command as root or as the daemon's user`,
   },
   standby: { exitCode: 5, advice: 'run this command on the leader' },
 } as const satisfies Record<string, CodeMeaning>;
@@ -293,11 +290,6 @@ export function bareCommand(text: string): Advice {
 /** A rule for a Vault policy. */
 export function policyRule(text: string): Advice {
   return new RichText([{ type: 'policy', text }]);
-}
-
-/** A page of the documentation, given by its path in the repository. */
-export function guideLink(path: string): Advice {
-  return new RichText([{ type: 'guide', text: linkTo(path) }]);
 }
 
 /** A line break in the template stands for a space. */
@@ -493,7 +485,7 @@ export interface Fault {
   readonly trace?: StackTrace | undefined;
 }
 
-export function toFault(fault: Fault): Fault {
+export function toFault(fault: Fault): Fault & { readonly parts?: { readonly advice: string } } {
   const { code, message, advice, trace } = fault;
   const { advice: richAdvice, ...parts } = partsOf(fault);
   return {

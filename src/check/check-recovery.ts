@@ -9,7 +9,8 @@ import type { ClusterFacts } from '../core/snapshot/manifest.ts';
 import type { ManifestSummary } from '../core/snapshot/stored-snapshot.ts';
 import { getSealStatus } from '../core/vault/cluster-facts.ts';
 import { connectLeader } from '../core/vault/leader.ts';
-import { SnapshotError } from '../errors.ts';
+import { SnapshotError, advise, cli, quotedCommand } from '../errors.ts';
+import { guideLink } from '../base/guide.ts';
 
 export const CREATE_RECOVERY_KEYS_COMMAND = 'bao operator rotate-keys -init -target=recovery';
 
@@ -30,8 +31,8 @@ export async function warnIfNoRecoveryKeys(
   const message =
     'the cluster has no recovery keys, so "recover" and "emergency-kit" cannot open its snapshots';
   const fix =
-    `run "${CREATE_RECOVERY_KEYS_COMMAND}" as an administrator, and keep the keys ` +
-    '(docs/openbao.md#self-initialization)';
+    advise`run ${quotedCommand(CREATE_RECOVERY_KEYS_COMMAND)} as an administrator, and keep the keys
+      (${guideLink('docs/openbao.md#self-initialization')})`;
   return [{ message, fix }];
 }
 
@@ -42,7 +43,8 @@ export function warnOfLegacyKeys(listed: readonly ListedDestination[]): readonly
   const message =
     'the latest snapshot has unseal keys from before Vault 1.3, so "drill" and "shell" cannot open it';
   return [
-    { message, fix: 'replace the keys with "vault operator rekey", then run "vault-snapshotd snapshot"' },
+    { message, fix: advise`replace the keys with ${quotedCommand('vault operator rekey')}, then run
+      ${cli('snapshot')}` },
   ];
 }
 

@@ -26,7 +26,7 @@ import { getSealStatus } from '../core/vault/cluster-facts.ts';
 import { SNAPSHOT_API_PATH } from '../core/vault/errors.ts';
 import type { RunCommand } from '../core/vault/http/server.ts';
 import type { Vault } from '../core/vault/vault.ts';
-import { hasCode, SnapshotError, toExpectedError } from '../errors.ts';
+import { hasCode, SnapshotError, toExpectedError, advise, policyRule, type Advice } from '../errors.ts';
 
 export interface CheckResult {
   readonly check: string;
@@ -36,7 +36,7 @@ export interface CheckResult {
    */
   readonly proof?: string;
   readonly result: 'ok' | 'skipped' | 'note' | 'FAIL';
-  readonly detail?: string;
+  readonly detail?: Advice;
   readonly error?: SnapshotError;
 }
 
@@ -177,8 +177,9 @@ function toCheckResult(credential: CredentialState, now: Date): CheckResult {
     return { check, result: 'ok', detail };
   }
   const limit = status === 'accepted' ? 'tested by a daily login, but no warning' : 'no warning';
-  const policy = `path "${lookup_path}" { capabilities = ["update"] }`;
-  return { check, result: 'note', detail: `${limit} before it expires. Add this to the policy: ${policy}` };
+  const policy = policyRule(`path "${lookup_path}" { capabilities = ["update"] }`);
+  return { check, result: 'note', detail: advise`${limit} before it expires. Add this to the policy:
+    ${policy}` };
 }
 
 /**
@@ -213,7 +214,8 @@ async function checkCanary({ ask, run }: VaultAccess, canary: CanaryPath): Promi
 async function checkMounts(run: RunCommand): Promise<string> {
   if ((await readCapabilitiesAt(run, 'sys/mounts')).includes('read')) return 'can read sys/mounts';
   throw new SnapshotError('refused', 'cannot read sys/mounts, so no secrets engine is ignored', {
-    advice: `add this to the token's policy: path "sys/mounts" { capabilities = ["read"] }`,
+    advice: advise`add this to the token's policy:
+      ${policyRule('path "sys/mounts" { capabilities = ["read"] }')}`,
   });
 }
 

@@ -1,14 +1,14 @@
 // Asks the operator questions. They go to stderr, because stdout has the result.
 
 import type { Host } from '../base/host.ts';
-import { SnapshotError } from '../errors.ts';
+import { SnapshotError, type Advice } from '../errors.ts';
 import type { CommandContext } from './context.ts';
 import { printQuestion } from './render/print.ts';
 
 /** Asks a question, and returns the answer. Without a terminal, throws an error with this advice. */
 export async function askOperator(
   question: string,
-  advice: string,
+  advice: Advice,
   { host, stop }: CommandContext,
 ): Promise<string> {
   if (!host.isStdinTerminal) throw new SnapshotError('refused', 'cannot ask without a terminal', { advice });
@@ -21,7 +21,7 @@ export async function askOperator(
  */
 export async function withHiddenInput<Result>(
   { terminal }: Host,
-  advice: string,
+  advice: Advice,
   read: () => Promise<Result>,
 ): Promise<Result> {
   if (!terminal.setEcho(false))

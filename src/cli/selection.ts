@@ -17,6 +17,7 @@ import { listDaemonDirectories } from './daemon-client/ask-daemon.ts';
 import { formatCommandFor } from './format-command.ts';
 import { confirm } from './prompts.ts';
 import { printNotice } from './render/print.ts';
+import { advise } from '../errors.ts';
 
 /** Opens the destinations, or only the one in `--destination`, and closes them when `work` has finished. */
 export async function withSelection<Result>(
@@ -55,7 +56,7 @@ export async function withSelection<Result>(
 
 /** Prints the warnings that have an error code. */
 export function printSeriousWarnings(warnings: readonly Note[], host: Host): void {
-  for (const { code, message, fix } of warnings) if (code) printNotice(`${message}: ${fix}`, host);
+  for (const { code, message, fix } of warnings) if (code) printNotice(advise`${message}: ${fix}`, host);
 }
 
 async function readMemoryOrWarn(spoolPath: string | undefined, host: Host): Promise<SavedMemories> {

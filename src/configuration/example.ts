@@ -13,6 +13,7 @@ import {
 } from './keys/key-definition.ts';
 import { COMMON_DESTINATION_KEYS, GENERAL_KEYS } from './keys/keys.ts';
 import { isValidValue } from './parse/parse-block.ts';
+import { linkTo } from '../base/version.ts';
 
 const HEADER = `# Replace all values in <…>, then run "vault-snapshotd check". For all keys, see docs/config.md.
 
@@ -53,7 +54,7 @@ export function generateExample(
  * Parses a value from the command line like YAML, so that "72" becomes a number if the key needs a number.
  */
 function parseValue(key: string, text: string, definition: KeyDefinition | undefined): unknown {
-  if (definition === undefined) throw new SnapshotError('usage', `${key}: unknown key: see docs/config.md`);
+  if (definition === undefined) throw new SnapshotError('usage', `${key}: unknown key: see ${linkTo('docs/config.md')}`);
   const value = [tryOrUndefined(() => parse(text)), text].find(
     (candidate) => candidate !== undefined && isValidValue(definition, candidate),
   );

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { unlessFileSystemHangs } from '../base/file-system.ts';
 import { type Environment, Secret, type SecretSource } from '../base/secret.ts';
 import { readRegularFile } from '../base/users/trusted-file.ts';
-import { reasonOf, SnapshotError } from '../errors.ts';
+import { reasonOf, SnapshotError, type Advice } from '../errors.ts';
 
 const MAX_SECRET_BYTES = 65_536;
 
@@ -57,6 +57,6 @@ async function readSecretFile(path: string): Promise<Secret> {
   return new Secret(secret);
 }
 
-function unavailableError(message: string, options?: { cause?: unknown; advice?: string }): SnapshotError {
+function unavailableError(message: string, options?: { cause?: unknown; advice?: Advice }): SnapshotError {
   return new SnapshotError('secret_unavailable', message, options);
 }

@@ -5,25 +5,26 @@ import { toShellWord, toSingleCommand } from '../base/text/shell-word.ts';
 import { findGroupName, findUserName, hasPrivateGroup } from '../base/users/accounts.ts';
 import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from '../base/users/path-owner.ts';
 import { UntrustedFile } from '../base/users/trusted-file.ts';
-import { SnapshotError } from '../errors.ts';
+import { SnapshotError, advise, bareCommand, type Advice } from '../errors.ts';
 import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY } from './service.ts';
 
 export interface Distrust {
   readonly path: string;
   /** The end of a sentence that begins with "because". */
   readonly reason: string;
-  readonly fix: string;
+  readonly fix: Advice;
 }
 
 const GROUP_CAN_READ = 0o040;
 
 export async function explainDistrust(file: UntrustedFile): Promise<Distrust> {
-  const fix = `read it, and if it is what you expect, run this as root: ${await buildRepairCommand(file)}`;
+  const fix = advise`read it, and if it is what you expect, run this as root:
+    ${bareCommand(await buildRepairCommand(file))}`;
   return { path: file.path, reason: await describeFlaw(file), fix };
 }
 
 /** Rethrows an error. An `UntrustedFile` becomes a refusal that, by default, says how to make the file root's. */
-export async function refuseUntrustedFile(error: unknown, advice?: string): Promise<never> {
+export async function refuseUntrustedFile(error: unknown, advice?: Advice): Promise<never> {
   if (!(error instanceof UntrustedFile)) throw error;
   const { path, reason, fix } = await explainDistrust(error);
   throw new SnapshotError('refused', `${path}: not trusted, because ${reason}`, { advice: advice ?? fix });

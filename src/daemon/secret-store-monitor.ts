@@ -9,7 +9,7 @@ import { MINUTE_MS } from '../base/units.ts';
 import type { ClusterConfiguration } from '../configuration/load.ts';
 import type { SecretFailure } from '../configuration/stores/cached-secret.ts';
 import { type Failure, toFailure } from '../core/cluster/state/cluster-state.ts';
-import type { Fault } from '../errors.ts';
+import { type Fault, advise } from '../errors.ts';
 
 const REFRESH_INTERVAL_MS = 5 * MINUTE_MS;
 const RETRY_INTERVAL_MS = MINUTE_MS;
@@ -71,6 +71,6 @@ function describeFailure({ error, isUsingCachedValue }: SecretFailure): Fault {
   if (!isUsingCachedValue) return error.reworded({ message: `cannot read a secret: ${error.message}` });
   return error.reworded({
     message: `${USING_CACHED_VALUE}: ${error.message}`,
-    advice: `${error.advice}. Do not restart the daemon until then, because that clears the cache`,
+    advice: advise`${error.parts.advice}. Do not restart the daemon until then, because that clears the cache`,
   });
 }

@@ -6,18 +6,19 @@
 
 import { CREATE_RECOVERY_KEYS_COMMAND } from '../check/check-recovery.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../core/snapshot/archive/archive-contents.ts';
-import { SnapshotError } from '../errors.ts';
+import { SnapshotError, advise, cli, quotedCommand } from '../errors.ts';
 import type { Recovery, SealedSnapshot } from './recovery.ts';
+import { guideLink } from '../base/guide.ts';
 
 const NO_RECOVERY_KEYS_ADVICE =
-  `if it still has none, create them with "${CREATE_RECOVERY_KEYS_COMMAND}". ` +
-  'Then run "vault-snapshotd snapshot", and run this again with those keys. ' +
-  'To select an earlier snapshot, also add an emergency kit (docs/openbao.md#self-initialization)';
+  advise`if it still has none, create them with
+    ${quotedCommand(CREATE_RECOVERY_KEYS_COMMAND)}. Then run ${cli('snapshot')}, and run this again with those keys. To
+    select an earlier snapshot, also add an emergency kit
+    (${guideLink('docs/openbao.md#self-initialization')})`;
 
 /** The step after a restore or a bootstrap. Until a node restarts, it reports the keys that it had before. */
-export const CREATE_RECOVERY_KEYS_STEP =
-  'the cluster has no recovery keys now: once all nodes have restarted, ' +
-  `create them with "${CREATE_RECOVERY_KEYS_COMMAND}"`;
+export const CREATE_RECOVERY_KEYS_STEP = advise`the cluster has no recovery keys now: once all nodes have
+  restarted, create them with ${quotedCommand(CREATE_RECOVERY_KEYS_COMMAND)}`;
 
 /** Whether the snapshot needs its KMS, and the cluster had no recovery keys when it was taken. */
 export function lacksRecoveryKeys({ seal, summary }: SealedSnapshot): boolean {

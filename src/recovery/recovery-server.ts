@@ -16,14 +16,7 @@ import { hasCondition } from '../core/vault/errors.ts';
 import { RateLimitRetrier } from '../core/vault/http/rate-limit.ts';
 import type { Call, Command, Server } from '../core/vault/http/server.ts';
 import { readSnapshot, type SnapshotRequest } from '../core/vault/snapshot.ts';
-import {
-  type ErrorCode,
-  hasCode,
-  ignoreCodes,
-  ignoreFailure,
-  SnapshotError,
-  toExpectedError,
-} from '../errors.ts';
+import { type ErrorCode, hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError, advise, cli, quotedCommand, type Advice } from '../errors.ts';
 import type { Snapshot } from '../selection/read-snapshot.ts';
 import * as recoveryApi from './recovery-api.ts';
 import { replaceRecords } from './sandbox/replace-records.ts';
@@ -49,7 +42,8 @@ const REMOVED_ADVICE =
   'Block its connections to the source cluster, start it, and run this again';
 const READ_TIMEOUT_ADVICE =
   'set http_read_timeout = "1h" in the "listener" stanza of each node, restart them, and run this again';
-export const REKEY_ADVICE = 'run "vault operator rekey" on the cluster, and take a new snapshot';
+export const REKEY_ADVICE = advise`run ${quotedCommand('vault operator rekey')} on the cluster, and take a
+  new snapshot`;
 
 /** Whether a server accepts a token. The state is `unknown` while the server is unavailable. */
 type TokenState = 'valid' | 'invalid' | 'unknown';
@@ -99,7 +93,7 @@ export class RecoveryServer {
     return this.address.startsWith('unix:');
   }
 
-  makeError(code: ErrorCode, fact: string, advice?: string): SnapshotError {
+  makeError(code: ErrorCode, fact: string, advice?: Advice): SnapshotError {
     const location = this.#isIsolated
       ? { subject: 'isolated server' }
       : { subject: 'vault', path: this.address };
@@ -130,7 +124,7 @@ export class RecoveryServer {
   }
 
   /** Waits until the server responds, and returns its seal status. `advice` is the fix for a timeout. */
-  async awaitStatus(timeoutMs: number, advice: string): Promise<api.SealStatus> {
+  async awaitStatus(timeoutMs: number, advice: Advice): Promise<api.SealStatus> {
     // If the last response had the status 200 but was invalid, that error explains more than a timeout.
     let invalidResponse: SnapshotError | undefined;
     const readStatus = () =>
@@ -321,8 +315,9 @@ export class RecoveryServer {
   #legacyKeysError(): SnapshotError {
     const fact = 'needs a restart before it accepts unseal keys from before Vault 1.3';
     const advice = this.#isIsolated
-      ? `${REKEY_ADVICE}. "vault-snapshotd bootstrap" can still restore this one into Vault`
-      : `restart the server, and run this again. Later, ${REKEY_ADVICE}: drills and OpenBao need newer keys`;
+      ? advise`${REKEY_ADVICE}. ${cli('bootstrap')} can still restore this one into Vault`
+      : advise`restart the server, and run this again. Later, ${REKEY_ADVICE}: drills and OpenBao need newer
+        keys`;
     return this.makeError('restore_failed', fact, advice);
   }
 

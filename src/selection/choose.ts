@@ -18,7 +18,7 @@
 
 import { formatTime } from '../base/units.ts';
 import type { Spool } from '../core/snapshot/spool.ts';
-import { hasCode, SnapshotError } from '../errors.ts';
+import { hasCode, SnapshotError, advise, cli } from '../errors.ts';
 import type { Candidate } from './candidates.ts';
 import { confirmNotFromClone } from './clone-check.ts';
 import { confirmOrThrow, type SelectionContext } from './context.ts';
@@ -42,7 +42,7 @@ export async function withSnapshot<Result>(
     if (!refusal) return await work(snapshot);
     // The command in the refusal names the snapshot, so it will not get this warning.
     const warning = await findDeletionWarning(snapshot, request, context.signal);
-    if (warning) context.print(`${warning.message}: ${warning.fix}`);
+    if (warning) context.print(advise`${warning.message}: ${warning.fix}`);
     throw refusal;
   });
 }
@@ -134,6 +134,6 @@ function explainNoSnapshot(walk: TimelineWalk): SnapshotError {
   const fact = snapshot ? 'no destination has this snapshot' : `no snapshot found${when}`;
   const fileHint = snapshot ? `. For a file, write ./${snapshot}` : '';
   return new SnapshotError('not_found', fact, {
-    advice: `run "vault-snapshotd list" to see which snapshots exist${fileHint}`,
+    advice: advise`run ${cli('list')} to see which snapshots exist${fileHint}`,
   });
 }

@@ -14,7 +14,7 @@ import {
 import { timeOfFile } from '../core/snapshot/name.ts';
 import * as api from '../core/vault/api.ts';
 import { getSealStatus } from '../core/vault/cluster-facts.ts';
-import { SnapshotError } from '../errors.ts';
+import { SnapshotError, type Advice } from '../errors.ts';
 import { confirmOrThrow, type SelectionContext } from './context.ts';
 import type { Snapshot } from './read-snapshot.ts';
 import type { ListedSnapshot, Timeline } from './timeline.ts';
@@ -65,7 +65,7 @@ export function findSignOfClone(
 
   const addSnapshot = (chosen: string) =>
     `add --snapshot ${chosen} (from ${listed.find((other) => other.name === chosen)?.manifest?.node ?? 'an unknown host'})`;
-  const doubt = (fact: string, advice: string) =>
+  const doubt = (fact: string, advice: Advice) =>
     new SnapshotError('refused', fact, { subject: name, advice });
   const cloneError = (fact: string, alternative = '') =>
     doubt(

@@ -6,7 +6,7 @@ import type { SavedMemories } from '../core/cluster/state/saved-memories.ts';
 import type { SpoolDirectory } from '../core/snapshot/spool.ts';
 import type { DriverDefinition } from '../core/storage/contract.ts';
 import type { Server, VaultRequest } from '../core/vault/http/server.ts';
-import type { SnapshotError } from '../errors.ts';
+import type { SnapshotError, Advice } from '../errors.ts';
 
 /** What a command needs to select, download and verify a snapshot. `withSelection` in `cli/selection.ts` builds it. */
 export interface SelectionContext {
@@ -26,7 +26,7 @@ export interface SelectionContext {
   readonly signal: AbortSignal;
   /** The running cluster, if the command needs one. `ask` sends it a request with the operator's token. */
   readonly live?: { readonly server: { readonly server: Server }; readonly ask: VaultRequest };
-  print(line: string): void;
+  print(line: Advice): void;
   /** Asks the operator a yes-or-no question. It is undefined without a terminal, and with `--yes`. */
   readonly confirm: ((question: string) => Promise<boolean>) | undefined;
   /**

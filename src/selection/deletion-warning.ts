@@ -6,7 +6,7 @@ import { describeMassDeletions, type MassDeletion } from '../core/catalog/mass-d
 import { listSnapshots } from '../core/catalog/read/listing.ts';
 import { readCatalog } from '../core/catalog/read/read-catalog.ts';
 import type { SnapshotFolder } from '../core/storage/snapshots/folder.ts';
-import { ignoreFailure } from '../errors.ts';
+import { ignoreFailure, type Advice } from '../errors.ts';
 import type { SnapshotSelector } from './candidates.ts';
 import type { Snapshot } from './read-snapshot.ts';
 
@@ -18,7 +18,7 @@ export async function findDeletionWarning(
   { name, destination }: Snapshot,
   selector: SnapshotSelector,
   signal: AbortSignal,
-): Promise<(Note & { readonly fix: string }) | undefined> {
+): Promise<(Note & { readonly fix: Advice }) | undefined> {
   if (selector.snapshot || selector.before || !destination) return undefined;
   const recorded = (await ignoreFailure(readMassDeletions(destination, signal), signal)) ?? [];
   const deletions = recorded.filter((deletion) => deletion.name < name);

@@ -12,16 +12,16 @@ import { type Destination, hasCatalog } from '../core/cluster/cluster.ts';
 import type { SavedMemory } from '../core/cluster/state/saved-memories.ts';
 import { snapshotNameOf, takenAt, timeOfFile } from '../core/snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../core/snapshot/stored-snapshot.ts';
-import { formatMessage, SnapshotError, toExpectedError } from '../errors.ts';
+import { formatMessage, SnapshotError, toExpectedError, advise, cli, type Advice } from '../errors.ts';
 import type { SelectionContext } from './context.ts';
 import type { GapKind, TimelineGap } from './decide.ts';
 
-const LIST_ADVICE = 'run "vault-snapshotd list", and check that no recent snapshot is missing';
+const LIST_ADVICE = advise`run ${cli('list')}, and check that no recent snapshot is missing`;
 
 /** Returns this host's memories of all destinations, and a gap for each state file that cannot be read. */
 export async function recallDestinations({ recallMemories }: Pick<SelectionContext, 'recallMemories'>) {
   const { memories, failures } = await recallMemories();
-  const advice = `${LIST_ADVICE}. Then delete that file if it is damaged`;
+  const advice = advise`${LIST_ADVICE}. Then delete that file if it is damaged`;
   const memoryGaps = failures.map((reason) => toGap('no state', reason, { advice }));
   return { memories, memoryGaps };
 }
@@ -141,7 +141,7 @@ function findLostCatalog(
       id === stored.id ? revision > stored.revision : (stored_at ?? '') > (stored.stored_at ?? '');
     const later = remembered.find(({ catalog }) => isLater(catalog));
     if (!later) return undefined;
-    const advice = `${LIST_ADVICE}. ${adviseOnStateFile(later.path)}`;
+    const advice = advise`${LIST_ADVICE}. ${adviseOnStateFile(later.path)}`;
     return toGap('missing', 'the catalog is older than the one that this host remembers', {
       subject,
       advice,
@@ -149,7 +149,8 @@ function findLostCatalog(
   }
   if (!hasCatalog(destination)) return undefined;
   if (remembered.length === 0 && !provesCatalog(destination, listing, now)) return undefined;
-  const advice = `if the snapshots were copied here, compare them with their source. Otherwise, ${LIST_ADVICE}`;
+  const advice = advise`if the snapshots were copied here, compare them with their source. Otherwise,
+    ${LIST_ADVICE}`;
   return toGap('no catalog', 'there is no catalog', { subject, advice });
 }
 
@@ -163,7 +164,7 @@ function provesCatalog({ signatures }: Destination, { snapshots }: Listing, now:
 function toGap(
   kind: GapKind,
   reason: string,
-  { subject, advice = LIST_ADVICE }: { readonly subject?: string; readonly advice?: string },
+  { subject, advice = LIST_ADVICE }: { readonly subject?: string; readonly advice?: Advice },
 ): TimelineGap {
   const fact = `cannot tell whether a snapshot is missing: ${reason}`;
   return { kind, error: new SnapshotError('check_failed', fact, { subject, advice }) };

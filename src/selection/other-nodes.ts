@@ -10,7 +10,7 @@ import { formatDuration, formatTime } from '../base/units.ts';
 import { graceMs } from '../core/cluster/due.ts';
 import { connect } from '../core/vault/http/server.ts';
 import { findRole, thisHost } from '../core/vault/leader.ts';
-import { SnapshotError } from '../errors.ts';
+import { SnapshotError, advise, cli } from '../errors.ts';
 import type { SelectionContext } from './context.ts';
 import { mightHideData, type TimelineGap } from './decide.ts';
 import type { Snapshot } from './read-snapshot.ts';
@@ -53,7 +53,7 @@ export class OtherNodes {
       'refused',
       `other nodes might have snapshots on their own disks, and ${reason}`,
       {
-        advice: 'if another node still has its disk, run "vault-snapshotd list" there, and compare the times',
+        advice: advise`if another node still has its disk, run ${cli('list')} there, and compare the times`,
       },
     );
     return { kind: 'elsewhere', error };

@@ -1,7 +1,7 @@
 import { formatCount, formatTime } from '../base/units.ts';
 import type { Manifest } from '../core/snapshot/manifest.ts';
 import { isDamage } from '../core/storage/snapshots/markers.ts';
-import { hasCode, SnapshotError, toExpectedError } from '../errors.ts';
+import { hasCode, SnapshotError, toExpectedError, advise, bareCommand, type Advice } from '../errors.ts';
 import { type Candidate, isUnsigned, type SnapshotSelector } from './candidates.ts';
 import type { SelectionContext } from './context.ts';
 import { decide, mightHideData, type Purpose, type TimelineGap } from './decide.ts';
@@ -246,14 +246,15 @@ export class TimelineWalk {
     const answers = () => gaps.map(({ error }) => this.#answers.get(error.message));
     if (decision.action === 'ask' && answers().includes(undefined) && !answers().includes(false)) {
       for (const warning of warnings) print(warning);
-      print(`fix: ${adviseOnGap(decision.gap)}. Or use the snapshot from ${formatTime(takenAt)}`);
+      print(advise`fix: ${adviseOnGap(decision.gap)}. Or use the snapshot from ${formatTime(takenAt)}`);
       const isAccepted = await confirm!(`Use ${name} anyway?`);
       for (const { error } of gaps)
         this.#answers.set(error.message, this.#answers.get(error.message) ?? isAccepted);
     }
     if (answers().every(Boolean)) return undefined;
     const command = context.formatCommand(name, item?.path);
-    const advice = `${adviseOnGap(decision.gap)}. To use the snapshot from ${formatTime(takenAt)} anyway, run: ${command}`;
+    const advice = advise`${adviseOnGap(decision.gap)}. To use the snapshot from ${formatTime(takenAt)}
+      anyway, run: ${bareCommand(command)}`;
     return new SnapshotError('refused', describe(decision.gap), { advice });
   }
 }
@@ -305,6 +306,6 @@ function describeTimelineGap({ kind, error }: TimelineGap): string {
   return kind === 'damaged' ? `a newer snapshot is damaged (${error.message})` : error.message;
 }
 
-export function adviseOnGap({ error }: TimelineGap): string {
-  return isDamage(error) ? 'look for an intact copy of the newer snapshot' : error.advice;
+export function adviseOnGap({ error }: TimelineGap): Advice {
+  return isDamage(error) ? 'look for an intact copy of the newer snapshot' : error.parts.advice;
 }

@@ -13,7 +13,7 @@ import {
   MAX_CLOCK_SKEW_MS,
   type StoredSnapshot,
 } from '../core/snapshot/stored-snapshot.ts';
-import { type ErrorCode, SnapshotError } from '../errors.ts';
+import { type ErrorCode, SnapshotError, advise, cli, type Advice } from '../errors.ts';
 import { type Candidate, isUnsigned, toCandidate } from './candidates.ts';
 import type { GapKind, TimelineGap } from './decide.ts';
 
@@ -70,7 +70,8 @@ interface TimelineContext {
 }
 
 const COPY_ADVICE =
-  'look for another copy. For a bucket with versioning, run "vault-snapshotd list --deleted"';
+  advise`look for another copy. For a bucket with versioning, run
+    ${cli('list --deleted')}`;
 
 /** Returns an entry for each copy that this destination has, or should have. */
 export function describeCopies(
@@ -107,7 +108,7 @@ export function describeCopies(
   });
 
   for (const name of missing) {
-    const advice = adviceByName?.has(name) ? `${COPY_ADVICE}. ${adviceByName.get(name)}` : COPY_ADVICE;
+    const advice = adviceByName?.has(name) ? advise`${COPY_ADVICE}. ${adviceByName.get(name)}` : COPY_ADVICE;
     const error = new SnapshotError('not_found', 'is missing', { subject, path: name, advice });
     entries.push({ takenAt: takenAt(name)!, candidates: [], gaps: [{ kind: 'missing', error }] });
   }
@@ -128,7 +129,7 @@ function explainUnusable(
   { now, clusterId }: TimelineContext,
 ): TimelineGap {
   const { name, state, why, is_unsigned, stored_at } = snapshot;
-  const toGap = (kind: GapKind, code: ErrorCode, fact: string, advice?: string): TimelineGap => ({
+  const toGap = (kind: GapKind, code: ErrorCode, fact: string, advice?: Advice): TimelineGap => ({
     kind,
     error: new SnapshotError(code, fact, { subject: storage.name, path: name, advice }),
   });
@@ -141,7 +142,7 @@ function explainUnusable(
       'other cluster',
       'suspicious',
       `${why}`,
-      'check "cluster.id", or run "vault-snapshotd list"',
+      advise`check "cluster.id", or run ${cli('list')}`,
     );
   if (isInFuture(snapshot, now))
     return toGap('untrusted', 'suspicious', 'is dated in the future', "check this host's clock");

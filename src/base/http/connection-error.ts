@@ -1,6 +1,7 @@
 import { getSystemErrorMap } from 'node:util';
+import type { Advice } from '../../errors.ts';
 
-type Meaning = readonly [codes: RegExp, message: string, advice?: string | ((caCertKey: string) => string)];
+type Meaning = readonly [codes: RegExp, message: string, advice?: Advice | ((caCertKey: string) => string)];
 
 /**
  * Explanations for connection errors. The first match wins, and a code without a match gets the message of

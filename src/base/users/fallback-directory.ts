@@ -9,6 +9,8 @@ import { basename, join } from 'node:path';
 import { ignoreMissing, isFileSystemError, STICKY_BIT } from '../file-system.ts';
 import type { Note } from '../note.ts';
 import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from './path-owner.ts';
+import { advise } from '../../errors.ts';
+import { guideLink } from '../guide.ts';
 
 export const FALLBACK_PARENT = '/var/tmp';
 const PREFIX = 'vault-snapshotd-fallback-';
@@ -64,8 +66,8 @@ export function warnIfFallbackDirectory(path: string): readonly Note[] {
   if (!isFallbackDirectory(path)) return [];
   const message = `${path}: the state directory is temporary: if it is cleaned up, alerts might repeat or never resolve`;
   const fix =
-    'add StateDirectory=vault-snapshotd and StateDirectoryMode=0700 to the systemd unit, or set "spool_path". ' +
-    'Then restart the daemon (docs/moving-over.md#keep-the-old-unit)';
+    advise`add StateDirectory=vault-snapshotd and StateDirectoryMode=0700 to the systemd unit,
+      or set "spool_path". Then restart the daemon (${guideLink('docs/moving-over.md#keep-the-old-unit')})`;
   return [{ message, fix }];
 }
 

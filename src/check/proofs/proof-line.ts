@@ -1,4 +1,4 @@
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, type Advice } from '../../errors.ts';
 
 /** One line in the output of `check` about a destination. */
 export interface ProofLine {
@@ -17,7 +17,7 @@ export interface ProofLine {
   readonly error?: SnapshotError;
 }
 
-export function disproved(setting: string, fact: string, advice?: string): ProofLine {
+export function disproved(setting: string, fact: string, advice?: Advice): ProofLine {
   const detail = `${setting}: ${fact}`;
   const error = new SnapshotError('storage_unprotected', detail, { advice });
   return { subject: setting, result: 'FAIL', detail, error };

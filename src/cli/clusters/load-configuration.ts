@@ -15,7 +15,7 @@ import { envFileOf } from '../../configuration/parse/layers.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import type { DriverDefinition } from '../../core/storage/contract.ts';
 import { DRIVERS } from '../../drivers/drivers.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise } from '../../errors.ts';
 import {
   CONFIG_PATH,
   type CommandContext,
@@ -25,6 +25,7 @@ import {
 } from '../context.ts';
 import { handlesKeys } from '../program.ts';
 import { readInheritedDistrust } from '../root/inherited-distrust.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /**
  * Returns the path of the configuration file: the JSON file, or the YAML file if only that exists. Without
@@ -121,8 +122,8 @@ function withMissingFileAdvice(error: unknown, flags: Flags): unknown {
   if (!isRecovery) return error;
   return error.reworded({
     advice:
-      `write Vault's URL and the destination to ${RECOVERY_CONFIG_PATH}, ` +
-      'or set the path with --config FILE (docs/recover.md#where-to-run-the-commands)',
+      advise`write Vault's URL and the destination to ${RECOVERY_CONFIG_PATH}, or set the path with
+        --config FILE (${guideLink('docs/recover.md#where-to-run-the-commands')})`,
   });
 }
 
@@ -143,7 +144,7 @@ function isPrivateDirectoryClosed(): boolean {
 function withAccessAdvice(error: unknown, host: Host): unknown {
   if (!(error instanceof SnapshotError && isFileSystemError(error.cause, 'EACCES'))) return error;
   const distrust = readInheritedDistrust(host);
-  if (distrust) return error.reworded({ advice: `root does not trust ${distrust.path}: ${distrust.fix}` });
+  if (distrust) return error.reworded({ advice: advise`root does not trust ${distrust.path}: ${distrust.fix}` });
   const isService = host.userName === 'vault-snapshotd' || host.env.INVOCATION_ID !== undefined;
   if (host.isRoot || isService) return error;
   return error.reworded({

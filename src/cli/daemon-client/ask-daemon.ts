@@ -13,7 +13,7 @@ import { findFallbackDirectory } from '../../base/users/fallback-directory.ts';
 import { findOldUnitDirectory } from '../../configuration/service.ts';
 import { listStateDirectories, listUsableStateDirectories } from '../../configuration/state-directory.ts';
 import type { ManualSnapshot } from '../../core/snapshot/manifest.ts';
-import { ignoreCodes, SnapshotError, toExpectedError } from '../../errors.ts';
+import { ignoreCodes, SnapshotError, toExpectedError, advise, cli, quotedCommand } from '../../errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../monitoring/http/control-client.ts';
 import { findConfig, findConfiguredSpoolPath } from '../clusters/load-configuration.ts';
 import { CONFIG_PATH, type CommandContext } from '../context.ts';
@@ -148,8 +148,8 @@ export function noDaemonError({ env }: Host): SnapshotError {
     return new SnapshotError('no_daemon', 'no daemon is running on this host');
   return new SnapshotError('no_daemon', 'no daemon is running in this container', {
     advice:
-      'if a CronJob takes the snapshots, run "vault-snapshotd list" to see them and their problems. ' +
-      'Otherwise, run this in the container of the daemon, with "kubectl exec"',
+      advise`if a CronJob takes the snapshots, run ${cli('list')} to see them and their problems.
+        Otherwise, run this in the container of the daemon, with ${quotedCommand('kubectl exec')}`,
   });
 }
 

@@ -1,5 +1,5 @@
 import { writeFile } from 'node:fs/promises';
-import { reasonOf, SnapshotError } from '../../errors.ts';
+import { reasonOf, SnapshotError, type Advice } from '../../errors.ts';
 
 /** Creates a file that only its owner can read. Never overwrites an existing file. */
 export async function writeNewFile(path: string, text: string): Promise<void> {
@@ -7,7 +7,7 @@ export async function writeNewFile(path: string, text: string): Promise<void> {
   await writeFile(path, text, { flag: 'wx', mode: 0o600, flush: true }).catch(rethrowAsRefusal(path, advice));
 }
 
-export function rethrowAsRefusal(path: string, advice: string) {
+export function rethrowAsRefusal(path: string, advice: Advice) {
   return (cause: unknown): never => {
     throw new SnapshotError('refused', `${path}: ${reasonOf(cause)}`, { cause, advice });
   };

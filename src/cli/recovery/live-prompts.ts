@@ -6,7 +6,7 @@ import { ignoreMissing } from '../../base/file-system.ts';
 import type { Host } from '../../base/host.ts';
 import { Secret } from '../../base/secret.ts';
 import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { CommandContext } from '../context.ts';
 import { askOperator, withHiddenInput } from '../prompts.ts';
@@ -35,7 +35,8 @@ export async function confirmCluster(
     });
 }
 
-const LOG_IN_ADVICE = 'log in with "vault login" or "bao login", or set VAULT_TOKEN';
+const LOG_IN_ADVICE = advise`log in with ${quotedCommand('vault login')} or ${quotedCommand('bao login')},
+  or set VAULT_TOKEN`;
 
 /**
  * Returns the operator's own Vault token, with which commands change the running cluster. Without a saved

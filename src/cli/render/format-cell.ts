@@ -1,5 +1,6 @@
 import { toOneLine } from '../../base/text/one-line.ts';
 import { DAY_MS, formatBytes, HOUR_MS, MINUTE_MS } from '../../base/units.ts';
+import { RichText } from '../../errors.ts';
 
 export const EMPTY_CELL = '-';
 
@@ -17,6 +18,7 @@ export function formatCell(field: string, value: unknown, now: Date): string {
     return RELATIVE_TIME_FIELDS.includes(field)
       ? describeAge(field, now.getTime() - Date.parse(value))
       : `${value.slice(0, 16).replace('T', ' ')}Z`;
+  if (value instanceof RichText) return toOneLine(String(value));
   if (Array.isArray(value)) return toOneLine(value.join(', ')) || EMPTY_CELL;
   if (typeof value === 'number' && /size|bytes/.test(field)) return formatBytes(value);
   return toOneLine(typeof value === 'object' ? JSON.stringify(value) : String(value));

@@ -3,15 +3,16 @@
 
 import * as v from 'valibot';
 import type { Host } from '../../base/host.ts';
-import { parseJson, tryParse } from '../../base/schema.ts';
+import { parseJson, TextPartsSchema, tryParse } from '../../base/schema.ts';
 import type { Distrust } from '../../configuration/untrusted-file.ts';
+import { RichText, textPartsOf } from '../../errors.ts';
 
 const VARIABLE = 'VAULT_SNAPSHOTD_DISTRUST';
-const DistrustSchema = v.object({ path: v.string(), reason: v.string(), fix: v.string() });
+const DistrustSchema = v.object({ path: v.string(), reason: v.string(), fix: TextPartsSchema });
 
 /** Returns the variable for the new process. Without `distrust`, it says that root trusts all files. */
 export function passOnDistrust(distrust: Distrust | undefined): Record<string, string> {
-  return { [VARIABLE]: JSON.stringify(distrust ?? null) };
+  return { [VARIABLE]: JSON.stringify(distrust ? { ...distrust, fix: textPartsOf(distrust.fix) } : null) };
 }
 
 /** Whether root has checked the files for this process. */
@@ -20,5 +21,6 @@ export function hasInheritedVerdict({ env }: Host): boolean {
 }
 
 export function readInheritedDistrust({ env }: Host): Distrust | undefined {
-  return tryParse(DistrustSchema, parseJson(env[VARIABLE] ?? 'null'));
+  const distrust = tryParse(DistrustSchema, parseJson(env[VARIABLE] ?? 'null'));
+  return distrust && { ...distrust, fix: new RichText(distrust.fix) };
 }

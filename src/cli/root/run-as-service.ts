@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import type { Host } from '../../base/host.ts';
 import { selectSettingVariables } from '../../configuration/keys/variables.ts';
 import { buildServiceCommand, findServiceName } from '../../configuration/service.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { ParsedCommand } from '../context.ts';
 
@@ -53,8 +53,8 @@ export async function runAsService(
   const service = await findServiceName();
   throw new SnapshotError('config_invalid', `${service} cannot start (exit code ${code})`, {
     advice:
-      `a user, path or credential in the unit might not exist, or it cannot run ${host.command[0]}: ` +
-      `see "systemctl cat ${service}" and the journal`,
+      advise`a user, path or credential in the unit might not exist, or it cannot run
+        ${host.command[0]!}: see ${quotedCommand(`systemctl cat ${service}`)} and the journal`,
   });
 }
 

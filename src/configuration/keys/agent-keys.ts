@@ -5,6 +5,7 @@
 
 import type { Fields } from '../../base/fields.ts';
 import type { AgentKeys } from './key-definition.ts';
+import { linkTo } from '../../base/version.ts';
 
 function isAppRole({ vault_auth_method: method, role_id }: Fields): boolean {
   return Boolean(role_id) && (!method || method === 'approle');
@@ -26,7 +27,7 @@ export const AGENT_KEYS: AgentKeys = {
   file_encryption_pass: {
     refused:
       'not supported, because every Vault host would have the password: ' +
-      'set "encrypt" to a public key instead (docs/encryption.md)',
+      `set "encrypt" to a public key instead (${linkTo('docs/encryption.md')})`,
   },
   swift_storage: {
     refused: 'not supported: use "aws_storage", with the URL of Swift\'s S3 API as "s3_endpoint"',

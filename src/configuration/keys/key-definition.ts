@@ -6,6 +6,7 @@ import type { InferOutput } from 'valibot';
 import type { Fields } from '../../base/fields.ts';
 import type { FormatDefinition, FormatName, ValueOf } from './formats.ts';
 import type { ObjectSchema } from './objects.ts';
+import type { Advice } from '../../errors.ts';
 
 export interface KeyDefinition<Format extends FormatDefinition = FormatDefinition, Default = unknown> {
   readonly format: Format;
@@ -158,5 +159,5 @@ export interface DestinationKind<Keys extends KeyDefinitions = KeyDefinitions> {
 export interface KeyConflict {
   readonly key: string;
   readonly fact: string;
-  readonly fix: string;
+  readonly fix: Advice;
 }

@@ -2,7 +2,7 @@ import { bech32 } from '@scure/base';
 import * as v from 'valibot';
 import { isRecord } from '../../base/fields.ts';
 import type { SecretSource } from '../../base/secret.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, type Advice } from '../../errors.ts';
 import type { OpenSecret } from '../secret-reference.ts';
 import { fieldWithRule, LineSchema, parseObject } from './objects.ts';
 
@@ -66,7 +66,7 @@ export function parseKeyFile(text: string): readonly string[] {
  * contain the key, because the operator might have pasted a secret key by mistake.
  */
 function validateKeys(keys: readonly string[]): readonly string[] {
-  const makeError = (message: string, advice: string) =>
+  const makeError = (message: string, advice: Advice) =>
     new SnapshotError('config_invalid', `${message}: ${advice}`, { advice });
   if (keys.some((key) => /^age-secret-key-/i.test(key)))
     throw makeError('contains a secret key', 'use the public key, which begins with "age1"');

@@ -1,8 +1,11 @@
+import { advise, type Advice } from '../../errors.ts';
+import { guideLink } from '../../base/guide.ts';
+
 /** The keys of earlier versions that have no effect any more, each with the fix for its warning. */
-export const REMOVED_KEYS: ReadonlyMap<string, string> = new Map([
+export const REMOVED_KEYS: ReadonlyMap<string, Advice> = new Map([
   [
     'drill_schedule',
-    'remove it: the daemon no longer runs restore drills. ' +
-      'Set up vault-snapshotd-drill.timer, or the Helm chart with "mode: drill" (docs/drill.md#every-week)',
+    advise`remove it: the daemon no longer runs restore drills. Set up vault-snapshotd-drill.timer, or the Helm
+      chart with "mode: drill" (${guideLink('docs/drill.md#every-week')})`,
   ],
 ]);

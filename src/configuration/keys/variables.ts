@@ -14,6 +14,8 @@ import {
 } from './key-definition.ts';
 import { COMMON_DESTINATION_KEYS, GENERAL_KEYS } from './keys.ts';
 import { REMOVED_KEYS } from './removed-keys.ts';
+import { advise, type Advice } from '../../errors.ts';
+import { guideLink } from '../../base/guide.ts';
 
 export interface KeyVariable {
   readonly name: string;
@@ -88,7 +90,7 @@ export function selectSettingVariables(env: Environment): ReadonlyMap<string, st
 
 export interface UnknownVariable {
   readonly name: string;
-  readonly fix: string;
+  readonly fix: Advice;
   /** Whether ignoring the variable could lose a destination, or turn off a protection such as `encrypt`. */
   readonly isDangerous: boolean;
 }
@@ -132,5 +134,5 @@ function explainUnknown(name: string, known: readonly KeyVariable[], kinds: read
 
   // The name might lack its group or destination, as in S3_BUCKET.
   const inner = known[words.findIndex((word) => word.endsWith(`_${wordOf(name)}`))];
-  return { fix: inner ? `did you mean "${inner.name}"?` : 'see docs/config.md', isDangerous: false };
+  return { fix: inner ? `did you mean "${inner.name}"?` : advise`see ${guideLink('docs/config.md')}`, isDangerous: false };
 }

@@ -4,7 +4,7 @@ import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system
 import { toShellWord, toSingleCommand } from '../../base/text/shell-word.ts';
 import { findGroupName } from '../../base/users/accounts.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
-import { reasonOf, SnapshotError } from '../../errors.ts';
+import { reasonOf, SnapshotError, advise, cli, bareCommand, type Advice } from '../../errors.ts';
 import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY } from '../service.ts';
 
 /**
@@ -25,15 +25,16 @@ export async function readConfigurationFile(path: string, trustedUsers: TrustedU
   }
 }
 
-async function adviceFor(path: string, cause: unknown): Promise<string> {
+async function adviceFor(path: string, cause: unknown): Promise<Advice> {
   if (isFileSystemError(cause, 'ENOENT'))
-    return 'set the path with --config FILE, or generate a configuration with "vault-snapshotd init"';
+    return advise`set the path with --config FILE, or generate a configuration with ${cli('init')}`;
   // The operator has to give the service access to a file in /etc/vault.d by hand. The systemd unit must not
   // do that automatically: the owner of the directory could give any of root's files there this name, and the
   // service would get access to that file.
   const target = isFileSystemError(cause, 'EACCES') ? await findRealPath(path) : undefined;
   if (target !== undefined && isServiceFile(target))
-    return `to let the service read it, run this as root: ${await commandToShareWithService(target)}`;
+    return advise`to let the service read it, run this as root:
+      ${bareCommand(await commandToShareWithService(target))}`;
   return "check that the daemon's user can read it";
 }
 

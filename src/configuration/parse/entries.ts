@@ -15,6 +15,7 @@ import {
 } from 'yaml';
 import { isRecord } from '../../base/fields.ts';
 import { SnapshotError } from '../../errors.ts';
+import { linkTo } from '../../base/version.ts';
 
 export interface Entry {
   /**
@@ -86,7 +87,7 @@ export function parseEntries(
     },
   });
   if (!isMap(document.contents))
-    throw invalidConfiguration([`${path}: must be JSON or YAML with keys and values: see docs/config.md`]);
+    throw invalidConfiguration([`${path}: must be JSON or YAML with keys and values: see ${linkTo('docs/config.md')}`]);
   rejectOtherProgramsFile(document.toJS(), path);
   return entriesIn(document.contents);
 
@@ -154,7 +155,7 @@ function rejectOtherProgramsFile(file: unknown, path: string): void {
   for (const [key, program] of Object.entries(OTHER_PROGRAMS_KEYS)) {
     if (isRecord(file) && key in file)
       throw invalidConfiguration([
-        `${path}: "${key}": this is a configuration for ${program}: docs/moving-over.md shows how to convert it`,
+        `${path}: "${key}": this is a configuration for ${program}: ${linkTo('docs/moving-over.md')} shows how to convert it`,
       ]);
   }
 }

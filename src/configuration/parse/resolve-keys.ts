@@ -7,6 +7,8 @@ import { type Diagnostics, warnIgnored } from '../diagnostics.ts';
 import { type AgentKeys, flattenKeys, type KeyDefinitions } from '../keys/key-definition.ts';
 import { REMOVED_KEYS } from '../keys/removed-keys.ts';
 import { type Entry, positionOf } from './entries.ts';
+import { advise } from '../../errors.ts';
+import { guideLink } from '../../base/guide.ts';
 
 export interface Block<Keys extends KeyDefinitions = KeyDefinitions> {
   readonly definitions: Keys;
@@ -76,7 +78,7 @@ function reportUnknownKey(block: Block, key: string, entry: Entry, diagnostics: 
   const fullKey = isDestination ? findFullKey(key, knownKeys) : undefined;
   const suggestion = fullKey ?? findNearestWord(key, knownKeys) ?? '';
   const fact = `${prefix}${key}: unknown key`;
-  const fix = suggestion ? `did you mean "${suggestion}"?` : 'see docs/config.md';
+  const fix = suggestion ? `did you mean "${suggestion}"?` : advise`see ${guideLink('docs/config.md')}`;
   const isDangerousTypo = definitions.get(suggestion)?.protects || separateBlocks.includes(suggestion);
   if (isDangerousTypo) diagnostics.errors.push(`${positionOf(entry)}: ${fact}: ${fix}`);
   else warnIgnored(diagnostics, fact, fix, positionOf(entry));

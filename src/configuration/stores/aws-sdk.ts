@@ -2,14 +2,15 @@
 
 import type { Environment } from '../../base/secret.ts';
 import { requestStore, type StoreConnection } from './request-store.ts';
+import { advise, quotedCommand } from '../../errors.ts';
 
 /**
  * With a hop limit of 1, the token of the metadata service (IMDSv2) never reaches a container. The SDK then
  * reports the same error as on a host without a role.
  */
 export const HOP_LIMIT_ADVICE =
-  'If this is a container on an EC2 instance that has a role, run ' +
-  '"aws ec2 modify-instance-metadata-options --instance-id ID --http-put-response-hop-limit 2"';
+  advise`If this is a container on an EC2 instance that has a role, run
+    ${quotedCommand('aws ec2 modify-instance-metadata-options --instance-id ID --http-put-response-hop-limit 2')}`;
 
 export interface AccessKeys {
   readonly accessKeyId: string;

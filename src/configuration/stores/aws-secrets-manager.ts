@@ -12,6 +12,7 @@ import {
   type SecretStore,
   type StoreContext,
 } from './contract.ts';
+import { advise, quotedCommand } from '../../errors.ts';
 
 /** AWS Secrets Manager. It uses access keys from the environment, or else the identity of the host or pod. */
 export const awsSecretsManager: SecretStore<'id', 'key' | 'region' | 'profile'> = {
@@ -128,7 +129,7 @@ function explainError(error: unknown): FetchFailure | undefined {
     case 'InvalidRequestException':
       return refused(
         'cannot be read in its current state',
-        'if it is scheduled for deletion, run "aws secretsmanager restore-secret"',
+        advise`if it is scheduled for deletion, run ${quotedCommand('aws secretsmanager restore-secret')}`,
       );
     case 'InvalidParameterException':
     case 'ValidationException':
@@ -161,8 +162,8 @@ function explainError(error: unknown): FetchFailure | undefined {
     case 'CredentialsProviderError':
       return outage(
         'no AWS credentials found',
-        'give this host or pod an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. ' +
-          `With "profile", check that profile. ${HOP_LIMIT_ADVICE}`,
+        advise`give this host or pod an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+          With "profile", check that profile. ${HOP_LIMIT_ADVICE}`,
       );
   }
   if (/^Region (is missing|not accepted)/.test(message))

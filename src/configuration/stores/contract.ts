@@ -8,6 +8,7 @@
 // timeout, and `request-store.ts` sends HTTP requests.
 
 import type { Environment, Secret } from '../../base/secret.ts';
+import type { Advice } from '../../errors.ts';
 
 export interface SecretStore<Required extends string = string, Optional extends string = string> {
   /** The key that selects this store in a reference, such as `aws_secretsmanager`. */
@@ -57,15 +58,15 @@ export interface FetchFailure {
   readonly kind: 'refused' | 'outage';
   /** What went wrong. It must not quote a response, which can contain a secret or parts of the request. */
   readonly reason: string;
-  readonly advice: string;
+  readonly advice: Advice;
 }
 
-export function refused(reason: string, advice: string): FetchFailure {
+export function refused(reason: string, advice: Advice): FetchFailure {
   return { kind: 'refused', reason, advice };
 }
 
 const OUTAGE_ADVICE = 'check that the secret store is running, and that this host can reach it';
 
-export function outage(reason: string, advice = OUTAGE_ADVICE): FetchFailure {
+export function outage(reason: string, advice: Advice = OUTAGE_ADVICE): FetchFailure {
   return { kind: 'outage', reason, advice };
 }

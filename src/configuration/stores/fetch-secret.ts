@@ -29,7 +29,7 @@ export async function fetchSecret(remote: RemoteSecret, clock: Clock): Promise<F
  * message can quote a secret.
  */
 function explainError(error: unknown): FetchFailure {
-  if (error instanceof SnapshotError) return outage(error.message, error.advice);
+  if (error instanceof SnapshotError) return outage(error.message, error.parts.advice);
   const { message, advice } = explainConnectionError(toConnectionError(error), 'ca_cert');
   return outage(message, advice);
 }

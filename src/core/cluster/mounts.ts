@@ -1,9 +1,10 @@
 import { bestEffort } from '../../base/async/timeout.ts';
 import { formatCount } from '../../base/units.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise } from '../../errors.ts';
 import type { ArchiveSummary } from '../snapshot/archive/archive.ts';
 import type { ClusterFacts, MountedEngine } from '../snapshot/manifest.ts';
 import type { Cluster } from './cluster.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /**
  * Asks Vault for its secrets engines before a snapshot begins, if `mass_deletion.ignore` needs their paths.
@@ -59,11 +60,11 @@ function warnAboutUnknownPaths(
     ([uuid, counter]) => !mountedUuids.has(uuid) && counter.describe().count > 0,
   );
   if (unknownEngines.length === 0) return;
-  const where = archive.hasNamespaces ? ' in all namespaces (docs/alerts.md)' : '';
+  const where = archive.hasNamespaces ? advise` in all namespaces (${guideLink('docs/alerts.md')})` : '';
   log.warn(
     {
       event: 'engine_paths_unknown',
-      fix: `allow the token to read sys/mounts${where}`,
+      fix: advise`allow the token to read sys/mounts${where}`,
     },
     `cannot apply "mass_deletion.ignore" to ${formatCount(unknownEngines.length, 'secrets engine')}: path unknown`,
   );

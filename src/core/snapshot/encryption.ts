@@ -8,7 +8,7 @@
 import { releaseBuffer } from '../../base/async/chunks.ts';
 import type { SecretSource } from '../../base/secret.ts';
 import { parseKeyFile, type Recipients } from '../../configuration/keys/recipients.ts';
-import { SnapshotError, tryOrUndefined } from '../../errors.ts';
+import { SnapshotError, tryOrUndefined, advise, cli } from '../../errors.ts';
 import { copyChunks } from './spool.ts';
 
 /**
@@ -124,6 +124,6 @@ export function recipientsOf(identity: SecretSource): Recipients {
  */
 function invalidIdentityError({ origin }: SecretSource): SnapshotError {
   return new SnapshotError('secret_unavailable', `identity: ${origin}: is not an age secret key`, {
-    advice: 'use a file from "vault-snapshotd keygen" or "age-keygen"',
+    advice: advise`use a file from ${cli('keygen')} or "age-keygen"`,
   });
 }

@@ -6,7 +6,7 @@
 import { createPrivateKey, createPublicKey, type KeyObject, sign, verify } from 'node:crypto';
 import type { Fields } from '../../base/fields.ts';
 import type { SecretSource } from '../../base/secret.ts';
-import { SnapshotError, toSnapshotError, tryOrUndefined } from '../../errors.ts';
+import { SnapshotError, toSnapshotError, tryOrUndefined, advise, quotedCommand } from '../../errors.ts';
 import { type Manifest, renderManifest } from './manifest.ts';
 import { readString, splitFields, toCanonicalJson } from './raw-json.ts';
 import type { ManifestFile } from './receive.ts';
@@ -113,7 +113,7 @@ export class Signatures {
     const key = tryOrUndefined(() => createPrivateKey(pem));
     if (key?.asymmetricKeyType !== 'ed25519') {
       const message = `signing_key: ${signingKey.origin}: is not an Ed25519 key in PEM format`;
-      const advice = 'create one with "openssl genpkey -algorithm ed25519"';
+      const advice = advise`create one with ${quotedCommand('openssl genpkey -algorithm ed25519')}`;
       throw new SnapshotError('secret_unavailable', message, { advice });
     }
 

@@ -18,6 +18,7 @@ import type { Processes } from '../snapshot/leftover.ts';
 import type { GrowingFile } from '../snapshot/receive.ts';
 import type { ErrorRules } from './errors.ts';
 import type { BucketProtection, ProbeVariant } from './protection.ts';
+import type { Advice } from '../../errors.ts';
 
 export interface DriverDefinition<R extends KeyDefinitions = KeyDefinitions> extends DestinationKind<R> {
   /** Returns the prefix of the snapshots. Omit this if the settings already name the directory. */
@@ -55,7 +56,7 @@ export interface DriverAdvice {
   /** The service's name for the permission to read objects. */
   readonly readPermission?: string;
   /** How to get deleted objects back. A driver with `hasVersions` needs none: `list --deleted` finds them. */
-  readonly undelete?: string;
+  readonly undelete?: Advice;
   /** What to do if the destination's clock differs from this host's. */
   readonly clockSkew?: string;
 }
@@ -193,7 +194,7 @@ export interface Limitation {
   /** The name of the feature, such as `versions`. `check --json` prints it. */
   readonly subject: string;
   readonly message: string;
-  readonly advice: string;
+  readonly advice: Advice;
 }
 
 export interface FileStats {

@@ -7,7 +7,7 @@ import { retryAfterMs } from '../../base/async/retry.ts';
 import { fieldOf } from '../../base/fields.ts';
 import { explainConnectionError, toConnectionError } from '../../base/http/connection-error.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
-import { advise, type ErrorCode, SnapshotError } from '../../errors.ts';
+import { advise, type ErrorCode, SnapshotError, type Advice } from '../../errors.ts';
 
 export interface ErrorRules {
   /** Returns the facts that this library does not keep in the usual fields: `code`, `statusCode`, `message`. */
@@ -39,7 +39,7 @@ interface Meaning {
   readonly text?: RegExp;
   readonly code: ErrorCode;
   /** The fix, if the code's default fix is too general. */
-  readonly advice?: string;
+  readonly advice?: Advice;
 }
 
 /** These come after the driver's own meanings. */

@@ -8,7 +8,7 @@
 import * as v from 'valibot';
 import type { Fields } from '../../base/fields.ts';
 import { Count, JsonObject, Timestamp, tryParse } from '../../base/schema.ts';
-import { hasCode } from '../../errors.ts';
+import { hasCode, advise, quotedCommand, policyRule, type Advice } from '../../errors.ts';
 import type { Manifest } from '../snapshot/manifest.ts';
 import { HostName, Id } from '../snapshot/record-fields.ts';
 import { parseResponse, vaultError } from './errors.ts';
@@ -33,10 +33,10 @@ export async function locateCanary(
   const { mount, path, namespace } = canary;
   const engine = await readMount({ ask: request, namespace }, `${mount}/${path}`).catch((error: unknown) => {
     const enable =
-      `run "vault secrets enable -path=${mount} -version=2 kv" (for OpenBao, use "bao") ` +
-      `if there is no ${mount}/`;
+      advise`run ${quotedCommand(`vault secrets enable -path=${mount} -version=2 kv`)} (for
+        OpenBao, use "bao") if there is no ${mount}/`;
     const policy = formatCanaryPolicy(canary, `${mount}/data/${path}`);
-    throw explainWriteDenial(error, canary, `${enable}, and add this to the token's policy: ${policy}`);
+    throw explainWriteDenial(error, canary, advise`${enable}, and add this to the token's policy: ${policy}`);
   });
   const version = engine && kvVersionOf(engine);
   // Check that the engine is mounted exactly at `mount`. For the mount `team` and the path `kv/canary`, for
@@ -45,7 +45,8 @@ export async function locateCanary(
     throw vaultError('vault_error', 'is not a KV secrets engine', {
       path: mount,
       advice:
-        'set "canary" to a path in a KV secrets engine: "vault secrets list" or "bao secrets list" shows them',
+        advise`set "canary" to a path in a KV secrets engine: ${quotedCommand('vault secrets list')}
+          or ${quotedCommand('bao secrets list')} shows them`,
     });
   return { version, path: apiPathOf(canary, version) };
 }
@@ -245,11 +246,11 @@ export function withCanaryNamespace(canary: CanaryPath, path = `${canary.mount}/
  * Returns the policy rule that the daemon needs for the canary at this API path. Its wildcard also covers the
  * secrets next to the canary, such as `PATH-latest`.
  */
-export function formatCanaryPolicy(canary: CanaryPath, path: string): string {
-  return `path "${withCanaryNamespace(canary, path)}*" { capabilities = ["create", "update", "read"] }`;
+export function formatCanaryPolicy(canary: CanaryPath, path: string): Advice {
+  return policyRule(`path "${withCanaryNamespace(canary, path)}*" { capabilities = ["create", "update", "read"] }`);
 }
 
-function explainWriteDenial(error: unknown, canary: CanaryPath, advice: string): unknown {
+function explainWriteDenial(error: unknown, canary: CanaryPath, advice: Advice): unknown {
   if (!hasCode(error, 'vault_denied')) return error;
   const message = `the token cannot write ${canary.mount}/${canary.path}`;
   return error.reworded({ subject: 'vault', message, advice });

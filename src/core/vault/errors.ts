@@ -7,23 +7,30 @@ import { explainConnectionError, toConnectionError } from '../../base/http/conne
 import { parse, tryParse } from '../../base/schema.ts';
 import type { Secret } from '../../base/secret.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
-import { type Advice, type ErrorCode, SnapshotError } from '../../errors.ts';
+import { type Advice, type ErrorCode, SnapshotError, advise, quotedCommand } from '../../errors.ts';
+import { guideLink } from '../../base/guide.ts';
 
-type KnownError = readonly [pattern: RegExp, code: ErrorCode, advice?: string];
+export const LOST_QUORUM_ADVICE = advise`If no node is active, the cluster has lost its quorum: see
+  ${guideLink('docs/recover.md#3-has-a-disk-survived')}`;
+
+type KnownError = readonly [pattern: RegExp, code: ErrorCode, advice?: Advice];
 
 export const RAFT_ONLY_ADVICE =
-  'move the data to raft storage, which has snapshots: see docs/raft-storage.md';
+  advise`move the data to raft storage, which has snapshots: see
+    ${guideLink('docs/raft-storage.md')}`;
 
 /** OpenBao responds the same way in both cases. Only a changed "default" policy causes the second one. */
 export const DENIED_LOOKUP = 'your token is invalid, or lacks "read" on auth/token/lookup-self';
 
 const KNOWN_ERRORS: readonly KnownError[] = [
   [/raft storage is not in use/, 'config_invalid', RAFT_ONLY_ADVICE],
-  [/namespace is sealed/, 'vault_sealed', 'unseal the namespace with its own keys: "bao namespace unseal"'],
+  [/namespace is sealed/, 'vault_sealed', advise`unseal the namespace with its own keys:
+    ${quotedCommand('bao namespace unseal')}`],
   [
     /namespace not found/,
     'vault_error',
-    'correct the namespace: "bao namespace list" shows all of them. If it was deleted, run "bao namespace create"',
+    advise`correct the namespace: ${quotedCommand('bao namespace list')} shows all of them. If it was
+      deleted, run ${quotedCommand('bao namespace create')}`,
   ],
   [/vault is sealed/i, 'vault_sealed'],
   [/no active vault instance|node is not active|node not active/i, 'vault_no_leader'],
@@ -167,7 +174,7 @@ export function toResponseError(
   const path = withoutQuery(call.path);
   const text = readErrorText(body, call);
   const [, condition] = CONDITIONS.find(([pattern]) => pattern.test(text)) ?? [];
-  const fail = (code: ErrorCode, details: string, advice?: string) =>
+  const fail = (code: ErrorCode, details: string, advice?: Advice) =>
     vaultError(code, `status ${status}${details}`, {
       path,
       cause: Object.assign(new Error(details), { status, condition }),

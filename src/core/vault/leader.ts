@@ -10,19 +10,10 @@ import { networkInterfaces } from 'node:os';
 import { anySignal, unlessAborted } from '../../base/async/timeout.ts';
 import { type Clock, poll, systemClock } from '../../base/time/clock.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
-import {
-  formatMessage,
-  hasCode,
-  ignoreFailure,
-  LOST_QUORUM_ADVICE,
-  SnapshotError,
-  throwIfAborted,
-  toExpectedError,
-  toSnapshotError,
-} from '../../errors.ts';
+import { formatMessage, hasCode, ignoreFailure, SnapshotError, throwIfAborted, toExpectedError, toSnapshotError, advise, quotedCommand } from '../../errors.ts';
 import * as api from './api.ts';
 import { getSealStatus, productOf } from './cluster-facts.ts';
-import { vaultError } from './errors.ts';
+import { LOST_QUORUM_ADVICE, vaultError } from './errors.ts';
 import { RateLimitRetrier } from './http/rate-limit.ts';
 import { connect, type Server } from './http/server.ts';
 import type { TlsSettings } from './http/tls.ts';
@@ -223,7 +214,7 @@ function noLeaderError(servers: readonly Server[], errors: readonly SnapshotErro
     cause,
     advice:
       isLeaderless || (hasStandby && cause.code === 'vault_unreachable')
-        ? `if another node is the leader, add it to "addr". ${LOST_QUORUM_ADVICE}`
+        ? advise`if another node is the leader, add it to "addr". ${LOST_QUORUM_ADVICE}`
         : cause.parts.advice,
   });
 }
@@ -271,8 +262,8 @@ export async function connectLeader(
     const fact = `${server.endpoint.address}: is a standby, and the leader ${name} is unreachable: ${message}`;
     throw new SnapshotError('vault_unreachable', fact, {
       advice:
-        'if that node is active, set "addr" to it. With "kubectl port-forward", choose its pod. ' +
-        LOST_QUORUM_ADVICE,
+        advise`if that node is active, set "addr" to it. With
+          ${quotedCommand('kubectl port-forward')}, choose its pod. ${LOST_QUORUM_ADVICE}`,
     });
   });
   return leaderServer;

@@ -35,6 +35,8 @@ import {
   findAzureConflicts,
   identifyAccount,
 } from './settings.ts';
+import { advise } from '../../errors.ts';
+import { guideLink } from '../../base/guide.ts';
 
 export const azure: DriverDefinition<typeof AZURE_KEYS> = {
   kind: 'azure',
@@ -49,7 +51,8 @@ export const azure: DriverDefinition<typeof AZURE_KEYS> = {
   advice: {
     readPermission:
       'Microsoft.Storage/storageAccounts/blobServices/containers/blobs/read ("r" in a shared access signature)',
-    undelete: 'look for deleted blobs and older versions, and undelete them (docs/providers.md#azure)',
+    undelete: advise`look for deleted blobs and older versions, and undelete them
+      (${guideLink('docs/providers.md#azure')})`,
   },
   open: openAzure,
 };

@@ -1,5 +1,6 @@
 import { fieldOf } from '../../base/fields.ts';
 import { type ErrorRules, headerOf } from '../../core/storage/errors.ts';
+import { advise, quotedCommand } from '../../errors.ts';
 
 export const AZURE_ERRORS: ErrorRules = {
   read: (error) => ({
@@ -10,7 +11,8 @@ export const AZURE_ERRORS: ErrorRules = {
     {
       name: /^BlobArchived$/,
       code: 'object_cold',
-      advice: 'restore it from the archive tier with "az storage blob set-tier --tier Hot"',
+      advice: advise`restore it from the archive tier with
+        ${quotedCommand('az storage blob set-tier --tier Hot')}`,
     },
     // Azure sends `InvalidBlockList` if another upload to the same blob was committed first.
     { name: /^(BlobAlreadyExists|InvalidBlockList)$/, code: 'storage_exists' },

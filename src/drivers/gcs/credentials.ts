@@ -6,7 +6,7 @@ import type { SecretSource } from '../../base/secret.ts';
 import { readTrustedFile, trustedUsersOf } from '../../base/users/trusted-file.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import type { DriverDeps } from '../../core/storage/contract.ts';
-import { SnapshotError, tryOrUndefined } from '../../errors.ts';
+import { SnapshotError, tryOrUndefined, advise, quotedCommand } from '../../errors.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
 import { GCS_ERRORS } from './errors.ts';
@@ -90,7 +90,7 @@ function clientFromKeyFile(text: string, options: object, google: Google): AuthC
   const message =
     'credentials_file: must be a service account key or a workload identity federation configuration';
   throw new SnapshotError('storage_misconfigured', message, {
-    advice: 'create it with "gcloud iam service-accounts keys create"',
+    advice: advise`create it with ${quotedCommand('gcloud iam service-accounts keys create')}`,
   });
 }
 

@@ -1,5 +1,6 @@
 import { fieldOf } from '../../base/fields.ts';
 import { type ErrorRules, firstText } from '../../core/storage/errors.ts';
+import { advise, quotedCommand } from '../../errors.ts';
 
 export const GCS_ERRORS: ErrorRules = {
   read(error) {
@@ -24,13 +25,15 @@ export const GCS_ERRORS: ErrorRules = {
       name: /^forbidden$/,
       text: /' is under active [\w-]+ hold /,
       code: 'storage_locked',
-      advice: 'release the hold with "gcloud storage objects update" if the object is no longer needed',
+      advice: advise`release the hold with ${quotedCommand('gcloud storage objects update')} if the object
+        is no longer needed`,
     },
     {
       name: /^forbidden$/,
       text: /^Permission denied on Cloud KMS key/,
       code: 'storage_denied',
-      advice: 'let Cloud Storage use the key: run "gcloud storage service-agent --authorize-cmek=KEY"',
+      advice: advise`let Cloud Storage use the key: run
+        ${quotedCommand('gcloud storage service-agent --authorize-cmek=KEY')}`,
     },
     {
       name: /^(forbidden|insufficientPermissions)$/,

@@ -1,5 +1,6 @@
 import { fieldOf } from '../../base/fields.ts';
 import type { ErrorRules } from '../../core/storage/errors.ts';
+import { advise, quotedCommand } from '../../errors.ts';
 
 /** The driver has already run the command twice if it fails with a locked repository. */
 const RETRIED_NAME = 'restic 11';
@@ -15,12 +16,13 @@ export const RESTIC_ERRORS: ErrorRules = {
     {
       name: /^InvalidObjectState$/,
       code: 'object_cold',
-      advice: 'restore it from the archive tier with "aws s3api restore-object"',
+      advice: advise`restore it from the archive tier with ${quotedCommand('aws s3api restore-object')}`,
     },
     {
       name: /^BlobArchived$/,
       code: 'object_cold',
-      advice: 'restore it from the archive tier with "az storage blob set-tier --tier Hot"',
+      advice: advise`restore it from the archive tier with
+        ${quotedCommand('az storage blob set-tier --tier Hot')}`,
     },
     { name: /^ObjectLocked$/, code: 'storage_locked' },
 
@@ -28,12 +30,14 @@ export const RESTIC_ERRORS: ErrorRules = {
     {
       name: /^restic 10$/,
       code: 'storage_misconfigured',
-      advice: 'mount its disk, or correct "repository". To create it, run "restic init"',
+      advice: advise`mount its disk, or correct "repository". To create it, run
+        ${quotedCommand('restic init')}`,
     },
     {
       name: /^restic 11$/,
       code: 'storage_unavailable',
-      advice: 'wait for the other restic command to finish: "restic list locks" shows it',
+      advice: advise`wait for the other restic command to finish: ${quotedCommand('restic list locks')}
+        shows it`,
     },
     {
       name: /^restic 12$/,
@@ -51,8 +55,9 @@ export const RESTIC_ERRORS: ErrorRules = {
       name: /^RusticRepositoryNotFound$/,
       code: 'storage_misconfigured',
       advice:
-        'mount its disk, or correct "repository", "hot_repository" or the credentials of a REST server. ' +
-        'To create it, run "rustic init". If only the hot repository is lost, add "--hot-only"',
+        advise`mount its disk, or correct "repository", "hot_repository" or the credentials of a
+          REST server. To create it, run ${quotedCommand('rustic init')}. If only the hot repository is
+          lost, add "--hot-only"`,
     },
     {
       name: /^RusticHotColdMismatch$/,
@@ -66,8 +71,8 @@ export const RESTIC_ERRORS: ErrorRules = {
       name: /^RusticFileNotFound$/,
       code: 'storage_failed',
       advice:
-        'run "rustic check". If only the hot repository lacks files, ' +
-        'use the same "hot_repository" on all nodes, empty it, and run "rustic init --hot-only"',
+        advise`run ${quotedCommand('rustic check')}. If only the hot repository lacks files, use the
+          same "hot_repository" on all nodes, empty it, and run ${quotedCommand('rustic init --hot-only')}`,
     },
     {
       name: /^RusticBackendUnsupported$/,

@@ -8,7 +8,7 @@ import * as v from 'valibot';
 import { toSingleCommand } from '../../base/text/shell-word.ts';
 import { formatCount } from '../../base/units.ts';
 import { parseFields, parseRecord, Sha256, truncatedList } from '../../core/snapshot/record-fields.ts';
-import { SnapshotError, throwIfAborted } from '../../errors.ts';
+import { SnapshotError, throwIfAborted, advise, quotedCommand, bareCommand, type Advice } from '../../errors.ts';
 import { type ResticProgram, readRestic, runRestic } from './program.ts';
 import { parseS3Location } from './rustic.ts';
 
@@ -66,12 +66,13 @@ async function findPacks(
   return [...paths].sort();
 }
 
-function restoreAdvice(repository: string, snapshotId: string, packs: readonly string[]): string {
+function restoreAdvice(repository: string, snapshotId: string, packs: readonly string[]): Advice {
   const wait = 'wait for the restore, which can take hours, and run this again';
   if (packs.length === 0)
     return (
-      'request them with "rustic restore --dry-run --dry-run-warmup --warm-up-command" for snapshot ' +
-      `${snapshotId.slice(0, 8)}, ${wait}`
+      advise`request them with
+        ${quotedCommand('rustic restore --dry-run --dry-run-warmup --warm-up-command')} for snapshot
+        ${snapshotId.slice(0, 8)}, ${wait}`
     );
   const location = parseS3Location(repository);
   if (!location) return `request these files, ${wait}: ${packs.join(' ')}`;
@@ -81,5 +82,5 @@ function restoreAdvice(repository: string, snapshotId: string, packs: readonly s
     `aws s3api restore-object --endpoint-url ${endpoint} --bucket ${bucket} --key "${key}" ` +
     '--restore-request Days=7';
   const command = toSingleCommand(`for file in ${packs.join(' ')}; do ${request}; done`);
-  return `request the files with this command, ${wait}: ${command}`;
+  return advise`request the files with this command, ${wait}: ${bareCommand(command)}`;
 }

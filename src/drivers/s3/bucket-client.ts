@@ -5,7 +5,7 @@ import type { S3Client, S3ClientConfig } from '@aws-sdk/client-s3';
 import { proxyFor } from '../../base/http/proxy.ts';
 import { NO_LOG } from '../../base/log.ts';
 import type { DriverDeps } from '../../core/storage/contract.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
 import { type AddressingStyle, detectStyle } from './addressing.ts';
@@ -132,7 +132,7 @@ export class BucketClient {
     const SSECustomerKey = (await source.read()).reveal();
     if (!/^[A-Za-z0-9+/]{43}=$/.test(SSECustomerKey))
       throw new SnapshotError('storage_misconfigured', 'customer_provided_key: must be 32 bytes in base64', {
-        advice: 'correct it, or create a new key with "openssl rand -base64 32"',
+        advice: advise`correct it, or create a new key with ${quotedCommand('openssl rand -base64 32')}`,
       });
     // The SDK adds the MD5 of the key.
     return { SSECustomerAlgorithm: 'AES256', SSECustomerKey };

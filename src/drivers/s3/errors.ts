@@ -5,6 +5,8 @@ import { fieldOf } from '../../base/fields.ts';
 import { tryParse } from '../../base/schema.ts';
 import { HOP_LIMIT_ADVICE } from '../../configuration/stores/aws-sdk.ts';
 import type { ErrorRules } from '../../core/storage/errors.ts';
+import { advise, quotedCommand } from '../../errors.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /** The SDK uses this message for a response without a body, such as every response to a HEAD request. */
 const EMPTY_BODY = 'UnknownError';
@@ -23,7 +25,7 @@ export const S3_ERRORS: ErrorRules = {
     {
       name: /^InvalidObjectState$/,
       code: 'object_cold',
-      advice: 'restore it from the archive tier with "aws s3api restore-object"',
+      advice: advise`restore it from the archive tier with ${quotedCommand('aws s3api restore-object')}`,
     },
     { name: /^ConditionalRequestConflict$/, code: 'storage_exists' },
     // Garage sends `InvalidDigest` for a part that does not match its checksum.
@@ -46,9 +48,9 @@ export const S3_ERRORS: ErrorRules = {
       name: /^CredentialsProviderError$/,
       code: 'storage_login_failed',
       advice:
-        'give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the .env file ' +
-        'beside the configuration: snapshot.env for snapshot.json, ' +
-        `recovery.env for recovery.json (docs/daemon.md#credentials-for-s3). ${HOP_LIMIT_ADVICE}`,
+        advise`give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the
+          .env file beside the configuration: snapshot.env for snapshot.json, recovery.env for
+          recovery.json (${guideLink('docs/daemon.md#credentials-for-s3')}). ${HOP_LIMIT_ADVICE}`,
     },
     {
       name: /^RequestTimeTooSkewed$/,
@@ -89,8 +91,9 @@ export const S3_ERRORS: ErrorRules = {
       text: /has blocked upload requests that specify .*customer.provided keys/i,
       code: 'storage_misconfigured',
       advice:
-        'allow SSE-C, which new AWS buckets block: set BlockedEncryptionTypes to NONE with ' +
-        '"aws s3api put-bucket-encryption". Or use "encrypt" instead of "customer_provided_key"',
+        advise`allow SSE-C, which new AWS buckets block: set BlockedEncryptionTypes to NONE with
+          ${quotedCommand('aws s3api put-bucket-encryption')}. Or use "encrypt" instead of
+          "customer_provided_key"`,
     },
 
     // The response to completing an upload was lost, or the service has removed the upload's parts.

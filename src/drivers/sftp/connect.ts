@@ -3,7 +3,7 @@
 
 import { createHash } from 'node:crypto';
 import type { AnyAuthMethod, ServerHostKeyAlgorithm } from 'ssh2';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
 import { parseHostPort } from '../file-server.ts';
 import { SftpSession } from './session.ts';
 import { DEFAULT_SSH_PORT, type SftpSettings } from './settings.ts';
@@ -123,16 +123,16 @@ function unknownHostKeyError(key: Buffer, pinnedKeys: readonly string[]): Snapsh
   // An SSH key begins with the name of its type, after four bytes for the length of that name.
   const type = key.toString('latin1', 4, 4 + key.readUInt32BE(0));
   const file = `/etc/ssh/ssh_host_${/ecdsa|rsa/.exec(type)?.[0] ?? 'ed25519'}_key.pub`;
-  const howToCompare = `run "ssh-keygen -lf ${file}" on the server`;
+  const howToCompare = advise`run ${quotedCommand(`ssh-keygen -lf ${file}`)} on the server`;
   const actualKey = `the server has "${type} ${key.toString('base64')}" (${fingerprintOf(key)})`;
   if (pinnedKeys.length === 0)
     return new SnapshotError('storage_misconfigured', `"host_key" is missing: ${actualKey}`, {
-      advice: `${howToCompare}. If it shows the same key, set "host_key" to it`,
+      advice: advise`${howToCompare}. If it shows the same key, set "host_key" to it`,
     });
   return new SnapshotError('storage_misconfigured', `the host key does not match "host_key": ${actualKey}`, {
     advice:
-      `${howToCompare}, and only change "host_key" if it shows the same key: ` +
-      'an attacker might be impersonating the server',
+      advise`${howToCompare}, and only change "host_key" if it shows the same key: an attacker might
+        be impersonating the server`,
   });
 }
 

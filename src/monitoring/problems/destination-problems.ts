@@ -1,6 +1,7 @@
 // Finds problems with what is stored at the destinations: missing, damaged or untrusted snapshots, and what
 // the catalog has recorded.
 
+import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount, formatTime, MINUTE_MS } from '../../base/units.ts';
 import { KEEP_ALL } from '../../configuration/keys/retention.ts';
 import { describeSign, hasTooManyBreaks } from '../../core/catalog/breaks.ts';
@@ -22,7 +23,6 @@ import { type Advice, advise, cli } from '../../errors.ts';
 import { addReload, addRetry, withRetrySteps } from './fix.ts';
 import {
   acceptCommand,
-  addOtherCauses,
   adviseForDamaged,
   adviseForMissing,
   whereToWrite,
@@ -33,10 +33,8 @@ import { hasMassDeletion } from './reporter.ts';
 
 const FIND_WRITER = 'find out who can write there';
 const SEPARATE_CLUSTERS =
-  'if this cluster has replaced that one, ' +
-  'move the suspicious snapshots and their files in manifests/ to another location. ' +
-  'If both clusters still use this location, check "addr", ' +
-  'give one of them its own prefix and move its snapshots there';
+  'check "addr", then give the other cluster its own location, ' +
+  'and move its snapshots and their files in manifests/ there';
 
 /** Yields the problems with the contents of one destination, the most important first. */
 export function* checkDestinationContents(
@@ -67,16 +65,17 @@ function* checkMissing(destination: DestinationState, state: ClusterState): Gene
   if (latest) {
     const time = formatTime(new Date(timeOfFile(latest)));
     const fact = `${sayMissing(snapshots, 'snapshot')}, ${snapshots.length === 1 ? 'taken at' : 'latest from'} ${time}`;
-    const advice = addOtherCauses(adviseForMissing(snapshots, destination, state), destination, state);
+    const isOnlyOldest = findSeriousLosses(destination, new Date(state.at)).length === 0;
+    const advice = adviseForMissing(snapshots, isOnlyOldest, destination, state);
     const cause = { code: 'snapshot_missing', fact, advice, since } as const;
-    const level = findSeriousLosses(destination, new Date(state.at)).length > 0 ? 'failing' : 'attention';
+    const level = isOnlyOldest ? 'attention' : 'failing';
     yield draftProblem('missing', cause, { destination: name, level, count: snapshots.length });
   }
   if (drills.length > 0) {
     // If a signing key is configured, a drill record that someone has replaced also counts as missing. So the
     // message says "missing or changed".
     const fact = `${sayMissing(drills, 'restore drill record')} or changed`;
-    const advice = addOtherCauses(FIND_WRITER, destination, state);
+    const advice = advise`${FIND_WRITER}, then run ${acceptCommand('missing', [destination], state)}`;
     yield draftProblem('drill_records', { code: 'suspicious', fact, advice, since }, { destination: name });
   }
 }
@@ -115,9 +114,7 @@ function* checkClone(destination: DestinationState, state: ClusterState): Genera
     `retention is paused, because a clone might store snapshots here: ${breaks.length} snapshots ` +
     `from ${hosts} do not continue the previous one (${signs})`;
   const advice = advise`if there is one, stop the clone or give it its own prefix. Then run ${cli('snapshot')} on a
-    node of the original, and ${acceptCommand('clone', [destination], state)}.
-    ${cli('list')} shows the host of each snapshot. If you delete those of the clone,
-    also run ${acceptCommand('missing', [destination], state)}`;
+    node of the original, and ${acceptCommand('clone', [destination], state)}`;
   const since = toTime(timeOfFile(breaks[0]!.name));
   yield draftProblem('clone', { code: 'suspicious', fact, advice, since }, { destination: destination.name });
 }
@@ -273,5 +270,5 @@ function explainUnknownPaths(deletions: readonly MassDeletion[]): Advice {
   const [oldest] = unnamed.map(({ name }) => name).sort();
   if (oldest === undefined) return '';
   return advise`the daemon cannot read sys/mounts, so it only knows the UUID of a secrets engine.
-    To see its PATH, run ${cli(`diff ${oldest} --keys -`)}. Then, `;
+    To see its PATH, run ${cli(`diff ${toShellWord(oldest)} --keys -`)}. Then, `;
 }

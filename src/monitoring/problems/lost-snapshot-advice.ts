@@ -10,28 +10,59 @@ import { findDriver } from '../../drivers/drivers.ts';
 import { type Advice, advise, cli } from '../../errors.ts';
 import { addReload } from './fix.ts';
 import { hasUnrelatedCatalog } from './reporter.ts';
+import { guideLink } from '../../base/guide.ts';
 
+const DECLARE_EXPIRY =
+  'if a lifecycle rule or a script deletes old files there, ' +
+  'set "expires_after" for this destination to the age at which it does';
+
+/**
+ * Returns the next step for missing snapshots. The guide has the other cases. `isOnlyOldest` says that the loss
+ * looks like the work of a lifecycle rule.
+ */
 export function adviseForMissing(
   missing: readonly string[],
+  isOnlyOldest: boolean,
+  destination: DestinationState,
+  state: ClusterState,
+): Advice {
+  const step = chooseStepForMissing(missing, isOnlyOldest, destination, state);
+  // The mount comes first, because the step would write to the wrong disk.
+  return mightBeUnmounted(destination)
+    ? advise`if the disk of ${destination.location} is not mounted, mount it. Otherwise, ${step}`
+    : step;
+}
+
+function chooseStepForMissing(
+  missing: readonly string[],
+  isOnlyOldest: boolean,
   destination: DestinationState,
   state: ClusterState,
 ): Advice {
   const copies = countIntactCopies(missing, destination.name, state);
-  const copy = advise`run ${copyCommand(destination, state)} to get ${copies} back`;
-  if (copies === missing.length) return copy;
+  if (copies > 0) return advise`run ${copyCommand(destination, state)} to get ${copies} back`;
+  if (destination.moved_from)
+    return `they might still be at ${destination.moved_from}: copy that directory or prefix to the new location`;
+  if (destination.read_failure)
+    return 'let this host read the catalog first, because retention on another node might have deleted them';
+  if (isOnlyOldest) return addReload(DECLARE_EXPIRY, state);
 
-  const hasCopies = copies > 0;
-  let search: Advice;
-  if (destination.moved_from) {
-    const subject = hasCopies ? 'the others' : 'they';
-    search =
-      `${subject} might still be at ${destination.moved_from}: ` +
-      'copy that directory or prefix to the new location';
-  } else {
-    const nextStep = adviseVersions(destination, state) ?? 'so look for a backup of this destination';
-    search = advise`no other destination has ${hasCopies ? 'the others' : 'a copy'}, ${nextStep}`;
+  const versions = adviseVersions(destination, state);
+  if (hasUnseenDestinations(destination, state)) {
+    const hosts = isWatcherService(state) ? 'a Vault node' : 'any other nodes';
+    const askOthers = advise`so run ${cli('status')} on ${hosts}, which might have one`;
+    return advise`this host sees no other copy, ${versions ?? askOthers}`;
   }
-  return mentionUnseenCopies(hasCopies ? advise`${copy}; ${search}` : search, destination, state);
+  const giveUp = advise`so look for a backup of this destination, or accept the loss with
+    ${acceptCommand('missing', [destination], state)}`;
+  return advise`no other destination has a copy, ${versions ?? giveUp}`;
+}
+
+/** Whether this is a directory in which no snapshot has survived the loss. */
+function mightBeUnmounted(destination: DestinationState): boolean {
+  const { snapshots, last_loss_after, missing_since, since } = destination;
+  const lostAt = last_loss_after ?? missing_since ?? since;
+  return isLocal(destination) && !snapshots.some(({ taken_at }) => taken_at <= lostAt);
 }
 
 export function adviseForDamaged(
@@ -57,10 +88,7 @@ export function adviseForDamaged(
     const which = copies > 0 ? ` of ${names.length - copies} of them` : '';
     const lack = advise`no other destination has an intact copy${which}, ${versions}`;
     const recheck = advise`Then run ${cli('verify --all')}${whereToWrite(state)}`;
-    const lastResort =
-      copies > 0 ? advise`${copy} to get ${copies} back, and ${accept}` : advise`${remove}, and ${accept}`;
-    const advice = advise`${lack}. ${recheck}. Only if the damage remains, ${investigate}, ${lastResort}`;
-    return mentionUnseenCopies(advice, destination, state);
+    return mentionUnseenCopies(advise`${lack}. ${recheck}`, destination, state);
   }
 
   if (copies === names.length)
@@ -72,17 +100,22 @@ export function adviseForDamaged(
   return mentionUnseenCopies(advice, destination, state);
 }
 
-/**
- * Sends the operator to other hosts first, if they might have a copy that this host cannot see. A watcher often
- * knows only some of the daemon's destinations. And a node's disk only has the snapshots that this node took.
- */
+/** Sends the operator to other hosts first, if they might have a copy that this host cannot see. */
 function mentionUnseenCopies(advice: Advice, destination: DestinationState, state: ClusterState): Advice {
+  if (!hasUnseenDestinations(destination, state)) return advice;
   if (isWatcherService(state))
     return advise`if the daemon also reports this, follow its fix, because it might have a copy that the watcher
       cannot see. Otherwise, ${advice}`;
-  if (isLocal(destination) || !state.destinations.some(isLocal)) return advice;
   return advise`run ${cli('status')} on any other nodes, and follow their fix if they have a copy on their disk.
     Otherwise, ${advice}`;
+}
+
+/**
+ * A watcher often knows only some of the daemon's destinations. And a node's disk only has the snapshots that
+ * this node took.
+ */
+function hasUnseenDestinations(destination: DestinationState, state: ClusterState): boolean {
+  return isWatcherService(state) || (!isLocal(destination) && state.destinations.some(isLocal));
 }
 
 function isLocal({ kind }: DestinationState): boolean {
@@ -98,37 +131,19 @@ function adviseVersions(
   state: ClusterState,
 ): Advice | undefined {
   const driver = findDriver(kind);
-  if (driver?.advice?.undelete) return `so ${driver.advice.undelete}`;
+  if (driver?.advice?.undelete) return advise`so ${driver.advice.undelete}`;
   if (!driver?.hasVersions) return undefined;
   if (includes_deleted)
     return (
-      'and this listing already includes older versions, ' +
-      'so check whether your provider can undelete objects (docs/providers.md)'
+      advise`and this listing already includes older versions, so check whether your provider can undelete
+        objects (${guideLink('docs/providers.md')})`
     );
   const destinationFlag = state.destinations.length > 1 ? ` --destination ${toShellWord(name)}` : '';
   // The watcher's host has no `snapshot.json`, and its unit reads this file instead.
   const isWatcherUnit = state.role === 'watcher' && state.supervisor === 'systemd';
   const configFlag = isWatcherUnit ? ' --config /etc/vault.d/watch.json' : '';
-  return advise`so run ${cli(`list --deleted${destinationFlag}${configFlag}`)} to see whether the bucket has
-    intact older versions, and undelete those (docs/providers.md)`;
-}
-
-/**
- * Completes the fix for missing files with the causes that the daemon cannot recognize. A disk that is not
- * mounted comes first, because the `repair` would write to the wrong disk.
- */
-export function addOtherCauses(repair: Advice, destination: DestinationState, state: ClusterState): Advice {
-  const first = isLocal(destination)
-    ? advise`if the disk of ${destination.location} is not mounted, mount it. Otherwise, ${repair}`
-    : repair;
-  const accept = advise`If they were deleted on purpose, run ${acceptCommand('missing', [destination], state)}`;
-  const declare =
-    'If a lifecycle rule or a script deletes old files there, ' +
-    'set "expires_after" for this destination to the age at which it does';
-  const unreadable = destination.read_failure
-    ? '. This host cannot read the catalog, so retention on another node might have deleted them'
-    : '';
-  return addReload(advise`${first}${unreadable}. ${accept}. ${declare}`, state);
+  return advise`so run ${cli(`list --deleted${destinationFlag}${configFlag}`)} to see whether the bucket
+    has intact older versions, and undelete those`;
 }
 
 export function acceptCommand(

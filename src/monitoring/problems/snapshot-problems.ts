@@ -72,11 +72,10 @@ function* checkStandIn(state: ClusterState): Generator<ProblemDraft> {
   const skipped = state.destinations
     .filter((destination) => !acceptsStandbys(destination))
     .map(({ name }) => name);
-  const skippedNote = skipped.length > 0 ? `, and no snapshots arrive at ${listNames(skipped)}` : '';
+  const skippedNote = skipped.length > 0 ? `. Until then, no snapshots arrive at ${listNames(skipped)}` : '';
   const fact = `the leader's daemon stores no snapshots, so ${node} stands in`;
   const advice = advise`run ${cli('status')} on the leader (${leader ?? ''}) to see the cause, and start its daemon
-    if none is running. If the leader has a longer "frequency" than ${node}, set the same on all nodes.
-    Then run ${cli('snapshot')} there. Until then, old snapshots can pile up${skippedNote}`;
+    if none is running. Then run ${cli('snapshot')} there${skippedNote}`;
   const since = latestLeadersSnapshotAt(state) ?? taken_at;
   yield draftProblem('stand_in', { code: 'stale', fact, advice, since });
 }
@@ -192,7 +191,7 @@ function describeInactiveLeader(destination: DestinationState, state: ClusterSta
   const lastActivity = triedAt
     ? `Its daemon last tried to take a snapshot at ${formatTime(new Date(triedAt))}`
     : 'Its daemon might have stopped, or cannot store snapshots';
-  const advice = advise`${fix}. ${lastActivity}. If the leader has a longer "frequency", set the same on this host`;
+  const advice = advise`${fix}. ${lastActivity}`;
   const cause = withStandInFailure({ code: 'stale', fact, advice, since }, destination, state);
   return draftProblem('snapshots', cause, { destination: name, level: 'failing' });
 }

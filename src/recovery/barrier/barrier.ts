@@ -24,7 +24,7 @@ import {
 import { damagedArchiveError } from '../../core/snapshot/archive/damaged-archive-error.ts';
 import { readField } from '../../core/snapshot/archive/protobuf.ts';
 import { Id } from '../../core/snapshot/record-fields.ts';
-import { SnapshotError, tryOrUndefined } from '../../errors.ts';
+import { SnapshotError, tryOrUndefined, advise, cli } from '../../errors.ts';
 import { combineShares } from './shamir.ts';
 
 /** The part of an archive that is needed to decrypt it. */
@@ -215,7 +215,7 @@ function parsePlaintext<Schema extends v.GenericSchema>(schema: Schema, name: st
 export function unknownFormatError(what: string): SnapshotError {
   return new SnapshotError('check_failed', `${what} has an unknown format`, {
     subject: 'archive',
-    advice: 'run "vault-snapshotd shell", which reads it with a real server',
+    advice: advise`run ${cli('shell')}, which reads it with a real server`,
   });
 }
 

@@ -12,13 +12,14 @@ import { createHash } from 'node:crypto';
 import type { Fields } from '../../base/fields.ts';
 import { Secret } from '../../base/secret.ts';
 import { type OnRecord, readValue } from '../../core/snapshot/archive/archive-contents.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise, cli, quotedCommand } from '../../errors.ts';
 import { type Barrier, openBarrier, type SealedArchive, unknownFormatError } from './barrier.ts';
 import { replaceKms, type UnsealKeys } from './emergency-kit.ts';
 import { decodeKvValue, KvMetadata, type SecretVersion } from './kv-records.ts';
 import { type Mount, type MountHistory, MountTable } from './mount-table.ts';
 import { PolicyRecordSchema, readPolicySettings } from './policy-record.ts';
 import { findSealedNamespace, formatUnsealCommand } from './sealed-namespaces.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /** A KV secret, a transit key or a policy. */
 export interface StoredSecret {
@@ -222,10 +223,11 @@ export class SecretReader {
       const namespace = findSealedNamespace(this.sealedNamespaces, path);
       if (namespace === undefined) continue;
       const fact = `cannot be decrypted, because the namespace ${namespace} has its own seal`;
-      const open = 'run "vault-snapshotd shell --before TIME" with a time when it existed';
-      const unseal = `run "${formatUnsealCommand(namespace)}" with the keys of that namespace`;
-      const guide = 'docs/openbao.md#namespaces-with-their-own-unseal-keys';
-      const advice = `${open}. There, ${unseal}, and copy it: see ${guide}`;
+      const open = advise`run ${cli('shell --before TIME')} with a time when it existed`;
+      const unseal = advise`run ${quotedCommand(formatUnsealCommand(namespace))} with the keys of that
+        namespace`;
+      const guide = guideLink('docs/openbao.md#namespaces-with-their-own-unseal-keys');
+      const advice = advise`${open}. There, ${unseal}, and copy it: see ${guide}`;
       throw new SnapshotError('check_failed', fact, { subject: path, advice });
     }
   }

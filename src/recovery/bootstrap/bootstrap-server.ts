@@ -17,7 +17,7 @@ import { pause, poll, systemClock, trackDuration } from '../../base/time/clock.t
 import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
 import * as api from '../../core/vault/api.ts';
 import { hasCondition } from '../../core/vault/errors.ts';
-import { ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors.ts';
+import { ignoreFailure, type SnapshotError, toSnapshotError, advise, type Advice } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import * as recoveryApi from '../recovery-api.ts';
 import {
@@ -35,6 +35,7 @@ import {
   writeTemporaryKeys,
 } from './progress-file.ts';
 import { forgetSentSnapshot, readSentSnapshot, recordSentSnapshot } from './sent-snapshot.ts';
+import { guideLink } from '../../base/guide.ts';
 
 type ServerSoftware = Pick<ClusterFacts, 'product' | 'server_version'>;
 
@@ -53,7 +54,7 @@ interface BootstrapSettings {
   readonly kmsAdvice: string;
   readonly progress: Progress;
   /** Shows a line to the operator. It is undefined for an isolated server, which nobody could restart. */
-  readonly print?: ((line: string) => void) | undefined;
+  readonly print?: ((line: Advice) => void) | undefined;
 }
 
 interface Nodes {
@@ -486,10 +487,10 @@ async function awaitActiveNode(run: BootstrapRun): Promise<RecoveryServer> {
 /** An election takes less than this, even with raft's default timeouts. */
 const NOT_ACTIVE_HINT_DELAY_MS = 20_000;
 const NOT_ACTIVE_ADVICE =
-  `${CHECK_LOG_ADVICE}. For "failed to setup audit table", create the directory of the audit log, and let the ` +
-  'server write there. With auto-unseal, restart the server afterwards. ' +
-  'For "was already created by API", remove that "audit" stanza, and restart the server. ' +
-  'For "failed to decode plugin entry", see docs/openbao.md#external-plugins';
+  advise`${CHECK_LOG_ADVICE}. For "failed to setup audit table", create the
+    directory of the audit log, and let the server write there. With auto-unseal, restart the server
+    afterwards. For "was already created by API", remove that "audit" stanza, and restart the server. For
+    "failed to decode plugin entry", see ${guideLink('docs/openbao.md#external-plugins')}`;
 
 /**
  * Waits until `check`, which needs an active node, returns something. A server that cannot load the snapshot's
@@ -514,7 +515,7 @@ async function pollUntilActive<Result>(
     return server.makeError('restore_failed', 'stopped responding', advice);
   };
 
-  const hint = `${server.address} is not active yet: ${NOT_ACTIVE_ADVICE}`;
+  const hint = advise`${server.address} is not active yet: ${NOT_ACTIVE_ADVICE}`;
   const hintTimer = setTimeout(() => print?.(hint), NOT_ACTIVE_HINT_DELAY_MS);
   try {
     // A server loads all its entities and mounts before it becomes active.
@@ -526,5 +527,5 @@ async function pollUntilActive<Result>(
 
 function notActiveError(server: RecoveryServer, { sealed }: api.SealStatus): SnapshotError {
   const fact = sealed ? 'stays sealed' : 'does not become active';
-  return server.makeError('restore_failed', fact, `${NOT_ACTIVE_ADVICE}. Then run this again`);
+  return server.makeError('restore_failed', fact, advise`${NOT_ACTIVE_ADVICE}. Then run this again`);
 }

@@ -12,12 +12,13 @@
 // - progress-file.ts handles the file that exists while a bootstrap is incomplete.
 // - sent-snapshot.ts records which snapshot the server has got.
 
+import { LOST_QUORUM_ADVICE } from '../../core/vault/errors.ts';
 import { existsSync } from 'node:fs';
 import { HOUR_MS } from '../../base/units.ts';
 import type { SealStatus } from '../../core/vault/api.ts';
 import { connect, parseAddress } from '../../core/vault/http/server.ts';
 import { thisHost } from '../../core/vault/leader.ts';
-import { ignoreFailure, LOST_QUORUM_ADVICE, SnapshotError } from '../../errors.ts';
+import { ignoreFailure, SnapshotError, advise } from '../../errors.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import { readTimeline } from '../../selection/read-timeline.ts';
 import { listClusterIds } from '../../selection/timeline.ts';
@@ -189,7 +190,7 @@ async function explainInitializedServer(
  */
 function explainMissingLeader(job: BootstrapJob, node: RecoveryServer): string {
   const fact = 'is already initialized, but no active node of its cluster responds';
-  const advice = `keep its data, and check the other nodes. ${LOST_QUORUM_ADVICE}`;
+  const advice = advise`keep its data, and check the other nodes. ${LOST_QUORUM_ADVICE}`;
   if (expectsRestoredServer(job)) throw node.makeError('vault_no_leader', fact, advice);
   return `${node.address} ${fact}: ${advice}`;
 }

@@ -11,7 +11,7 @@ import {
 } from '../../core/snapshot/archive/archive-contents.ts';
 import { hasUnknownSeal } from '../../core/snapshot/archive/unknown-contents.ts';
 import { locateFolder } from '../../core/storage/snapshots/folder.ts';
-import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import { hasCode, SnapshotError, toExpectedError, advise, cli, type Advice } from '../../errors.ts';
 import type { SnapshotSelector } from '../../selection/candidates.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import { confirmOrThrow } from '../../selection/context.ts';
@@ -170,7 +170,8 @@ async function checkEarlierRun(job: BootstrapJob, { name, summary }: Snapshot): 
   throw server.makeError('refused', fact, `${advice}. ${START_OVER_ADVICE}`);
 }
 
-export const REPLACE_DATA_ADVICE = `to roll this cluster back, use "vault-snapshotd restore". ${START_OVER_ADVICE}`;
+export const REPLACE_DATA_ADVICE = advise`to roll this cluster back, use ${cli('restore')}.
+  ${START_OVER_ADVICE}`;
 
 /** Refuses another product, and asks about an older version. The check can run twice, but only asks once. */
 function makeSoftwareCheck({ recovery, server, options }: BootstrapJob, snapshot: Snapshot): SoftwareCheck {
@@ -182,8 +183,9 @@ function makeSoftwareCheck({ recovery, server, options }: BootstrapJob, snapshot
     if (downgrade === undefined || isDowngradeConfirmed) return;
 
     const advice =
-      'upgrade it first. To continue with this version, run "vault-snapshotd bootstrap" in a terminal and confirm';
-    if (options.dryRun) return recovery.print(`${downgrade.message}: ${advice}`);
+      advise`upgrade it first. To continue with this version, run ${cli('bootstrap')} in a
+        terminal and confirm`;
+    if (options.dryRun) return recovery.print(advise`${downgrade.message}: ${advice}`);
     const question = 'An older version might not understand all of the data. Bootstrap it anyway?';
     await confirmOrThrow(recovery, downgrade.reworded({ advice }), question);
     isDowngradeConfirmed = true;
@@ -203,7 +205,7 @@ function requireKeysForOpenBao({ summary: { product, sealedRecords } }: Snapshot
     isLegacyShamir(sealedRecords.get(SEAL_CONFIG_KEY)) && !sealedRecords.has(WRAPPED_ROOT_KEY);
   if (product !== 'vault' || !hasLegacyKeys) return;
   throw new SnapshotError('refused', 'OpenBao cannot use unseal keys from before Vault 1.3', {
-    advice: `${REKEY_ADVICE}. If the cluster is lost, bootstrap a Vault server first`,
+    advice: advise`${REKEY_ADVICE}. If the cluster is lost, bootstrap a Vault server first`,
   });
 }
 
@@ -236,9 +238,9 @@ async function checkSourceCluster(job: BootstrapJob, { summary }: Snapshot): Pro
 async function warnAndConfirm(
   { recovery, options }: BootstrapJob,
   warning: string,
-  advice: string,
+  advice: Advice,
 ): Promise<void> {
-  recovery.print(`${warning}: ${advice}`);
+  recovery.print(advise`${warning}: ${advice}`);
   if (options.dryRun || recovery.confirm === undefined) return;
   if (!(await recovery.confirm('Continue?'))) throw new SnapshotError('refused', 'not confirmed', { advice });
 }

@@ -11,7 +11,7 @@ import { backoffMs } from '../../base/time/schedule.ts';
 import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
 import { findStateDirectory } from '../../configuration/state-directory.ts';
 import { connect } from '../../core/vault/http/server.ts';
-import { hasCode, SnapshotError, toSnapshotError } from '../../errors.ts';
+import { hasCode, SnapshotError, toSnapshotError, advise, quotedCommand, type Advice } from '../../errors.ts';
 import { readTimeline } from '../../selection/read-timeline.ts';
 import { listClusterIds } from '../../selection/timeline.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
@@ -40,12 +40,12 @@ export interface SidecarContext {
     configuration: Recovery['loaded'],
     work: (recovery: Recovery) => Promise<Result>,
   ): Promise<Result>;
-  print(line: string): void;
+  print(line: Advice): void;
   printError(error: SnapshotError): void;
 }
 
 type AttemptOutcome =
-  | { readonly state: 'done' | 'waiting for nodes' | 'no snapshots'; readonly message: string }
+  | { readonly state: 'done' | 'waiting for nodes' | 'no snapshots'; readonly message: Advice }
   | { readonly state: 'failed'; readonly error: SnapshotError };
 
 const NODE_POLL_INTERVAL_MS = 2_000;
@@ -66,11 +66,11 @@ export async function runSidecar(context: SidecarContext): Promise<void> {
     if (outcome.state !== 'done' && signal.aborted) break;
 
     const message = outcome.state === 'failed' ? outcome.error.message : outcome.message;
-    if (message !== lastMessage) {
+    if (String(message) !== lastMessage) {
       if (outcome.state === 'failed') context.printError(outcome.error);
       else context.print(message);
     }
-    lastMessage = message;
+    lastMessage = String(message);
 
     if (outcome.state === 'done') break;
     if (outcome.state === 'waiting for nodes') await pause(NODE_POLL_INTERVAL_MS, signal);
@@ -136,15 +136,15 @@ async function findObstacle(
   server: RecoveryServer,
   state: 'empty' | 'initialized',
   nodes: readonly RecoveryServer[],
-): Promise<string | undefined> {
+): Promise<Advice | undefined> {
   if (state === 'empty') return await findReasonToWait(server, nodes);
   // Wait if people have begun to unseal the node. A bootstrap tries its own keys, which would discard the
   // keys that those people have entered.
   const enteredKeyCount = (await server.status())?.progress;
   if (!enteredKeyCount) return undefined;
   return (
-    `waiting for the remaining unseal keys of ${server.address}: if nobody is entering them, ` +
-    'run "vault operator unseal -reset" (for OpenBao, use "bao")'
+    advise`waiting for the remaining unseal keys of ${server.address}: if nobody is entering them, run
+      ${quotedCommand('vault operator unseal -reset')} (for OpenBao, use "bao")`
   );
 }
 
@@ -188,8 +188,8 @@ async function restoreIntoFirstNode(
     });
     if (result === undefined) {
       const message =
-        `${describeNoSnapshots(recovery)}: if this is a new installation, ` +
-        'run "vault operator init" (for OpenBao, use "bao")';
+        advise`${describeNoSnapshots(recovery)}: if this is a new installation, run
+          ${quotedCommand('vault operator init')} (for OpenBao, use "bao")`;
       return { state: 'no snapshots', message };
     }
     if (result.state === 'nothing to do')

@@ -12,12 +12,13 @@ import { type CanaryPath, readCanary, withCanaryNamespace } from '../../core/vau
 import { parseResponse } from '../../core/vault/errors.ts';
 import { isSafeName, requestPath } from '../../core/vault/http/request-path.ts';
 import type { VaultRequest } from '../../core/vault/http/server.ts';
-import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
+import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError, advise, cli, quotedCommand, type Advice } from '../../errors.ts';
 import { passRecords, type Snapshot } from '../../selection/read-snapshot.ts';
 import { findSealedNamespace } from '../barrier/sealed-namespaces.ts';
 import { SecretReader } from '../barrier/secret-reader.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /**
  * Reading the canary is retried for this long, because a KV v2 engine is not ready right after a server
@@ -86,7 +87,8 @@ export function makeServerCanaryReader(server: RecoveryServer, token: Secret): C
       throw error.reworded({
         message: `canary ${withCanaryNamespace(canary)}: the role of the drill cannot read it`,
         advice:
-          'add "read" on the canary to its policy, as in docs/drill-policy.hcl. It applies from the next snapshot',
+          advise`add "read" on the canary to its policy, as in
+            ${guideLink('docs/drill-policy.hcl')}. It applies from the next snapshot`,
       });
     });
   };
@@ -129,7 +131,7 @@ export async function findUnreadablePaths(
 
 interface MountReport {
   mountCount: number;
-  readonly brokenMounts: { readonly path: string; readonly advice: string }[];
+  readonly brokenMounts: { readonly path: string; readonly advice: Advice }[];
   /** A warning for each mount or namespace that might work, but could not be checked. */
   readonly uncheckedWarnings: Note[];
   /** The namespaces that have their own seal. They stay sealed, so their mounts are not checked. */
@@ -145,7 +147,7 @@ interface NamespaceAccess {
 
 const UNSAFE_NAME_WARNING = {
   message: 'not checked: its name is not safe in a request',
-  fix: 'see docs/recover.md#skipped-names',
+  fix: advise`see ${guideLink('docs/recover.md#skipped-names')}`,
 };
 const DENIED_TABLE_WARNING = {
   message: 'its mounts are not checked: the role of the drill cannot list them',
@@ -153,10 +155,11 @@ const DENIED_TABLE_WARNING = {
 };
 const AGENT_REGISTRY_WARNING = {
   message: 'only exists in Vault, which has mounted it by itself since version 2.0',
-  fix: 'once the cluster runs OpenBao, run "bao secrets disable agent-registry"',
+  fix: advise`once the cluster runs OpenBao, run ${quotedCommand('bao secrets disable agent-registry')}`,
 };
 const NO_RESPONSE_ADVICE =
-  'run the drill again. If this happens again, test the mount in "vault-snapshotd shell"';
+  advise`run the drill again. If this happens again, test the mount in
+    ${cli('shell')}`;
 
 export async function checkMounts(server: RecoveryServer, token: Secret): Promise<MountReport> {
   const report: MountReport = {
@@ -225,7 +228,8 @@ async function checkMountTable(
       await read(requestPath(`${prefix}${mount}`, undefined, { help: '1' }));
       report.mountCount += 1;
     } catch (error) {
-      const { code, httpStatus, message, advice } = toExpectedError(error, server.signal);
+      const { code, httpStatus, message, parts } = toExpectedError(error, server.signal);
+      const { advice } = parts;
       // `check_failed` is the code for Vault's "backend is nil", which means that the plugin is not loaded.
       const lacksPlugin = code === 'check_failed';
       // Vault refuses to disable this mount, so a rehearsal with OpenBao could never pass if it counted as broken.

@@ -14,7 +14,7 @@ import { authMethodOf } from '../../configuration/login.ts';
 import type { Destination } from '../../core/cluster/cluster.ts';
 import { UNKNOWN_CONTENTS_ADVICE } from '../../core/snapshot/archive/unknown-contents.ts';
 import { type DataAccess, isDamage } from '../../core/storage/snapshots/markers.ts';
-import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import { hasCode, SnapshotError, toExpectedError, advise } from '../../errors.ts';
 import type { SnapshotSelector } from '../../selection/candidates.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import type { GapKind } from '../../selection/decide.ts';
@@ -27,6 +27,7 @@ import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';
 import { type AgeLimit, chooseErrorToReport, findStaleData } from './stale-data.ts';
+import { guideLink } from '../../base/guide.ts';
 
 export interface DrillOptions extends SnapshotSelector {
   /**
@@ -211,7 +212,7 @@ async function restoreAndInspect(
     progress.problems.push({
       subject: snapshot.name,
       message: `not opened: ${error.fact}`,
-      fix: error.advice,
+      fix: error.parts.advice,
     });
     return { result: 'accepted, not opened' };
   }
@@ -258,7 +259,7 @@ function describeChoice({ name, summary, skipped, doubt }: Snapshot): readonly N
   for (const { kind, error } of skipped)
     if (error.subject && FAULTY_SNAPSHOTS.includes(kind))
       problems.push(toDestinationNote(error.subject, error));
-  if (doubt) problems.push({ message: doubt.message, fix: doubt.advice });
+  if (doubt) problems.push({ message: doubt.message, fix: doubt.parts.advice });
   if (summary.unknownContents.size > 0) {
     const message = `unknown format in ${[...summary.unknownContents].join(', ')}`;
     problems.push({ subject: name, message, fix: UNKNOWN_CONTENTS_ADVICE });
@@ -333,7 +334,8 @@ function explainDamage(damage: Note, snapshot: Snapshot | undefined, recovery: R
   return {
     destination,
     message: `${snapshot.name}: the current version is damaged, so the drill has used the original version`,
-    fix: 'undelete the original version (docs/providers.md), and find out who can write there',
+    fix: advise`undelete the original version (${guideLink('docs/providers.md')}), and find out who can
+      write there`,
   };
 }
 

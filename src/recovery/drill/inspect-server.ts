@@ -1,6 +1,6 @@
 import { type Note, toNote } from '../../base/note.ts';
 import type { Secret } from '../../base/secret.ts';
-import { hasCode, toExpectedError } from '../../errors.ts';
+import { hasCode, toExpectedError, advise, cli } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
@@ -13,13 +13,14 @@ import {
 } from './contents.ts';
 import type { DrillFindings } from './drill-result.ts';
 import { describeSealedCanary, describeUncheckedNamespace } from './sealed-namespaces.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /** A login from outside of a role's `token_bound_cidrs` can succeed, and only the requests after it are denied. */
 const UNUSABLE_TOKEN_WARNING = {
   message: 'the token of the drill cannot look itself up',
   fix:
-    'if its role has "token_bound_cidrs", add 127.0.0.1/32. Otherwise, give it docs/drill-policy.hcl. ' +
-    'It applies from the next snapshot',
+    advise`if its role has "token_bound_cidrs", add 127.0.0.1/32. Otherwise, give it
+      ${guideLink('docs/drill-policy.hcl')}. It applies from the next snapshot`,
 };
 
 interface RestoredServer {
@@ -87,7 +88,7 @@ async function checkCanaryOnServer(
     return await checkCanary(recovery, snapshot, makeServerCanaryReader(server, token));
   } catch (error) {
     if (!hasCode(error, 'not_found')) throw error;
-    problems.push({ message: error.message, fix: error.advice });
+    problems.push({ message: error.message, fix: error.parts.advice });
     return undefined;
   }
 }
@@ -104,7 +105,7 @@ async function checkCanaryInFile(
     await checkCanary(recovery, snapshot, makeFileCanaryReader(recovery, snapshot));
   } catch (error) {
     const { message } = toExpectedError(error, server.signal);
-    const fix = 'use "vault-snapshotd shell" instead of "recover", and look for an update';
+    const fix = advise`use ${cli('shell')} instead of "recover", and look for an update`;
     problems.push({ message: `cannot read this snapshot without a server: ${message}`, fix });
   }
 }

@@ -5,12 +5,14 @@
 import type { Note } from '../../base/note.ts';
 import { type CanaryPath, withCanaryNamespace } from '../../core/vault/canary.ts';
 import { findSealedNamespace, formatUnsealCommand } from '../barrier/sealed-namespaces.ts';
+import { advise, cli, quotedCommand } from '../../errors.ts';
 
 export function describeUncheckedNamespace(namespace: string): Note {
   return {
     subject: namespace,
     message: 'not checked: this namespace has its own seal',
-    fix: `to check it, run "vault-snapshotd shell", then "${formatUnsealCommand(namespace)}" there`,
+    fix: advise`to check it, run ${cli('shell')}, then ${quotedCommand(formatUnsealCommand(namespace))}
+      there`,
   };
 }
 

@@ -1,14 +1,14 @@
 import { nextTime, type ScheduleRule } from '../../base/time/schedule.ts';
 import { DAY_MS, formatDuration, formatTime } from '../../base/units.ts';
 import { graceMs } from '../../core/cluster/due.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise, cli } from '../../errors.ts';
 
 /** What decides how old the data in a drill can be. */
 export type AgeLimit =
   | { readonly source: '--max-age' | 'drill.max_age'; readonly maxAgeMs: number }
   | { readonly source: 'frequency'; readonly rule: ScheduleRule };
 
-const FIND_CAUSE = 'run "vault-snapshotd status" on the leader to see why there is no newer snapshot';
+const FIND_CAUSE = advise`run ${cli('status')} on the leader to see why there is no newer snapshot`;
 
 /**
  * Returns an error if the data from `writtenAt` is too old. Without a maximum age, that is the case when the
@@ -20,7 +20,7 @@ export function findStaleData(writtenAt: Date, limit: AgeLimit, now: Date): Snap
     const { source, maxAgeMs } = limit;
     if (now.getTime() - writtenAt.getTime() <= maxAgeMs) return undefined;
     return new SnapshotError('stale', `${fact}, but ${source} is ${formatDuration(maxAgeMs)}`, {
-      advice: `${FIND_CAUSE}. If that age is expected, raise ${source}`,
+      advice: advise`${FIND_CAUSE}. If that age is expected, raise ${source}`,
     });
   }
 
@@ -29,8 +29,8 @@ export function findStaleData(writtenAt: Date, limit: AgeLimit, now: Date): Snap
   if (now.getTime() <= overdueMs + DAY_MS) return undefined;
   return new SnapshotError('stale', `${fact}, but "frequency" expects a snapshot at ${formatTime(dueAt)}`, {
     advice:
-      `${FIND_CAUSE}. If that age is expected, ` +
-      `copy "frequency" (default: 1h) from the daemon's configuration, or set "drill.max_age"`,
+      advise`${FIND_CAUSE}. If that age is expected, copy "frequency" (default: 1h) from the daemon's
+        configuration, or set "drill.max_age"`,
   });
 }
 

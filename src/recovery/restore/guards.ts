@@ -4,20 +4,21 @@
 
 import { formatCount, formatDuration, HOUR_MS } from '../../base/units.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
-import { type ErrorCode, SnapshotError } from '../../errors.ts';
+import { type ErrorCode, SnapshotError, advise, cli, quotedCommand, policyRule, type Advice } from '../../errors.ts';
 import { confirmOrThrow } from '../../selection/context.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import { findSourceVersions, isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
 import { readCapabilities } from '../secrets/read-capabilities.ts';
 import { describeOtherCluster, type RestoreTarget } from './target.ts';
+import { guideLink } from '../../base/guide.ts';
 
 export interface Guard {
   readonly name: 'cluster' | 'seal' | 'version' | 'age' | 'health' | 'safety snapshot';
   readonly finding: string;
   readonly error?: SnapshotError;
   /** The restore needs a yes to `question`. `advice` says how to avoid the risk instead. */
-  readonly risk?: { readonly question: string; readonly advice: string };
+  readonly risk?: { readonly question: string; readonly advice: Advice };
 }
 
 interface GuardOptions {
@@ -50,12 +51,12 @@ export function checkGuards(
 export async function confirmRisks(recovery: Recovery, guards: readonly Guard[]): Promise<void> {
   for (const { finding, risk } of guards) {
     if (risk === undefined) continue;
-    const advice = `${risk.advice}. To restore anyway, run this in a terminal and confirm`;
+    const advice = advise`${risk.advice}. To restore anyway, run this in a terminal and confirm`;
     await confirmOrThrow(recovery, new SnapshotError('refused', finding, { advice }), risk.question);
   }
 }
 
-function refuse(name: Guard['name'], finding: string, advice: string, code: ErrorCode = 'refused'): Guard {
+function refuse(name: Guard['name'], finding: string, advice: Advice, code: ErrorCode = 'refused'): Guard {
   return { name, finding, error: new SnapshotError(code, finding, { advice }) };
 }
 
@@ -82,7 +83,7 @@ function checkSeal({ seal, claim }: Snapshot, { cluster }: RestoreTarget): Guard
 }
 
 const OTHER_PRODUCT_ADVICE = {
-  openbao: 'bootstrap an empty server with "vault-snapshotd bootstrap --product openbao"',
+  openbao: advise`bootstrap an empty server with ${cli('bootstrap --product openbao')}`,
   vault: 'restore it to an OpenBao cluster: Vault cannot open it',
 } as const;
 
@@ -123,11 +124,12 @@ function checkAge({ takenAt, summary }: Snapshot, { now, maxLossMs }: GuardOptio
 function checkHealth({ nodeIds, unhealthyNodes }: RestoreTarget): Guard {
   const nodeCount = formatCount(nodeIds.length, 'node');
   if (unhealthyNodes === undefined) {
-    const rule = 'path "sys/storage/raft/autopilot/state" { capabilities = ["read"] }';
-    return refuse('health', `unknown for ${nodeCount}`, `your token needs: ${rule}`, 'vault_denied');
+    const rule = policyRule('path "sys/storage/raft/autopilot/state" { capabilities = ["read"] }');
+    return refuse('health', `unknown for ${nodeCount}`, advise`your token needs: ${rule}`, 'vault_denied');
   }
   if (unhealthyNodes.length === 0) return { name: 'health', finding: nodeCount };
-  const advice = 'repair it, or remove it from the cluster with "vault operator raft remove-peer NODE_ID"';
+  const advice = advise`repair it, or remove it from the cluster with
+    ${quotedCommand('vault operator raft remove-peer NODE_ID')}`;
   const question =
     'If another node fails during the restore, the cluster might lose its quorum. Restore anyway?';
   return { name: 'health', finding: `not healthy: ${unhealthyNodes.join(', ')}`, risk: { question, advice } };
@@ -161,6 +163,7 @@ export async function requirePermission(
   throw server.makeError(
     'vault_denied',
     `your token lacks "${capability}" on ${path}`,
-    'use a token with all permissions in docs/prepare-recovery.md#4-give-yourself-permission',
+    advise`use a token with all permissions in
+      ${guideLink('docs/prepare-recovery.md#4-give-yourself-permission')}`,
   );
 }

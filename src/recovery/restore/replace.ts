@@ -15,7 +15,7 @@ import { findRestoreEvidence } from '../../core/vault/canary.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
 import { hasCondition } from '../../core/vault/errors.ts';
 import type { VaultRequest } from '../../core/vault/http/server.ts';
-import { hasCode, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
+import { hasCode, SnapshotError, toExpectedError, toSnapshotError, advise, cli, quotedCommand, type Advice } from '../../errors.ts';
 import { withCanaryAccess } from '../../selection/live-canary.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
@@ -263,7 +263,7 @@ function explainUnchangedState(
   });
 }
 
-function adviseOnFailedUpload({ httpStatus, code, advice }: SnapshotError): string {
+function adviseOnFailedUpload({ httpStatus, code, parts: { advice } }: SnapshotError): Advice {
   if (httpStatus === undefined) return advice;
   if (code === 'vault_denied')
     return 'give your token "update" on sys/storage/raft/snapshot and sys/storage/raft/snapshot-force';
@@ -282,7 +282,8 @@ function explainUnknownState(
   return error.reworded({
     fact: `${error.fact}; ${server.address} has either its old state or the restored one`,
     advice:
-      `unseal it if it is sealed, then run "${program} token lookup -accessor ${accessor}": ` +
-      'only the old state contains this token. If it is gone, run "vault-snapshotd snapshot"',
+      advise`unseal it if it is sealed, then run
+        ${quotedCommand(`${program} token lookup -accessor ${accessor}`)}: only the old state contains this
+        token. If it is gone, run ${cli('snapshot')}`,
   });
 }

@@ -16,7 +16,7 @@ import { type ArchiveSummary, verifyArchive } from '../../core/snapshot/archive/
 import type { Manifest, ManualSnapshot } from '../../core/snapshot/manifest.ts';
 import { SNAPSHOT_API_PATH } from '../../core/vault/errors.ts';
 import { connectLeader } from '../../core/vault/leader.ts';
-import { ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
+import { ignoreCodes, SnapshotError, toSnapshotError, advise, cli, bareCommand } from '../../errors.ts';
 import type { SnapshotSelector } from '../../selection/candidates.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import { confirmOrThrow } from '../../selection/context.ts';
@@ -220,7 +220,8 @@ function warnOfOtherKmsKey({ name, summary }: Snapshot, current: ArchiveSummary)
   const message =
     'the KMS key has changed since the snapshot. ' +
     'If the earlier key or version no longer decrypts, the nodes cannot unseal after the restore';
-  const fix = `if you have retired one, test the snapshot first: vault-snapshotd drill --snapshot ${toShellWord(name)}`;
+  const fix = advise`if you have retired one, test the snapshot first:
+    ${bareCommand(`vault-snapshotd drill --snapshot ${toShellWord(name)}`)}`;
   return [{ message, fix }];
 }
 
@@ -366,8 +367,8 @@ async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> 
   if (outcome === 'stored') return problems;
 
   const fix =
-    'run "vault-snapshotd snapshot". ' +
-    'The daemon does not know about this restore, so it might report the rollback as a mass deletion';
+    advise`run ${cli('snapshot')}. The daemon does not know about this restore, so it might
+      report the rollback as a mass deletion`;
   return [{ message: 'restored, but no snapshot has the restored state yet', fix }, ...problems];
 }
 

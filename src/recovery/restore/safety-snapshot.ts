@@ -26,7 +26,7 @@ import { storeSnapshot } from '../../core/storage/snapshots/store-snapshot.ts';
 import type { Storage } from '../../core/storage/storage.ts';
 import { findLeader } from '../../core/vault/leader.ts';
 import { MountReader } from '../../core/vault/mount-reader.ts';
-import { SnapshotError, toExpectedError } from '../../errors.ts';
+import { SnapshotError, toExpectedError, advise, cli } from '../../errors.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
@@ -160,8 +160,8 @@ async function saveWithoutDaemon(
     const folder = { ...destination, staticName: undefined, signatures };
     const { stored, manifest } = await storeSnapshot(folder, snapshot, retries, signal);
     if (destination.signatures && !signatures) {
-      const fix = `on a node, run "vault-snapshotd verify ${manifest.name} --sign"`;
-      print(`this host cannot sign, so expect an alert: ${fix}`);
+      const fix = advise`on a node, run ${cli(`verify ${manifest.name} --sign`)}`;
+      print(advise`this host cannot sign, so expect an alert: ${fix}`);
     }
     return { manifest, location: destination.storage.locate(stored.key) };
   } finally {

@@ -23,7 +23,7 @@ import * as api from '../../core/vault/api.ts';
 import { DENIED_LOOKUP } from '../../core/vault/errors.ts';
 import type { RunCommand } from '../../core/vault/http/server.ts';
 import { findLeader } from '../../core/vault/leader.ts';
-import { hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
+import { hasCode, ignoreCodes, SnapshotError, toSnapshotError, advise, cli } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { openBarrier } from '../barrier/barrier.ts';
 import type { Recovery } from '../recovery.ts';
@@ -217,8 +217,8 @@ function requireSameClusterRecord(
 }
 
 const OTHER_CLUSTER_ADVICE =
-  'run "vault-snapshotd list" and choose a snapshot of this cluster. ' +
-  'To clone the other cluster, bootstrap an empty server';
+  advise`run ${cli('list')} and choose a snapshot of this cluster. To clone the
+    other cluster, bootstrap an empty server`;
 
 /** Decrypts the cluster ID in the snapshot. Throws if there are no unseal keys, or if they are wrong. */
 function readClusterIdWithKeys(

@@ -11,7 +11,7 @@ import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/us
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import type { Manifest } from '../../core/snapshot/manifest.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
-import { reasonOf, SnapshotError } from '../../errors.ts';
+import { reasonOf, SnapshotError, advise, type Advice } from '../../errors.ts';
 import {
   apiSocketPath,
   formatHostPort,
@@ -23,6 +23,7 @@ import {
 } from './isolation.ts';
 import { type SealStanza, splitSeals } from './seals/seal-stanzas.ts';
 import { appendToLog, findServerError, SETUP_FAILURE } from './server-log.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /** The part of the server's configuration that comes from the operator, such as the seal and plugins. */
 interface ServerSettings {
@@ -62,7 +63,7 @@ export async function readStanzas(
   return { seals: needsKms ? seals : [], rest };
 }
 
-const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = [
+const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: Advice])[] = [
   [
     /unshare failed|write failed \/proc\/self\/(uid_map|setgroups)/,
     'run this with sudo. In a container, start an empty server next to it and set "drill.server" to its URL',
@@ -78,7 +79,8 @@ const KNOWN_FAILURES: readonly (readonly [pattern: RegExp, advice: string])[] = 
   ],
   [
     /failed to decode plugin entry/,
-    'add "plugin_auto_register = false" to the file in "drill.seal_file": see docs/openbao.md#external-plugins',
+    advise`add "plugin_auto_register = false" to the file in "drill.seal_file": see
+      ${guideLink('docs/openbao.md#external-plugins')}`,
   ],
   [
     /error (configuring|parsing) seal/i,

@@ -24,7 +24,7 @@ import { requireTrustedProgram } from '../../base/users/path-owner.ts';
 import { trustedUsersOf } from '../../base/users/trusted-file.ts';
 import { authenticate, readCredentials } from '../../core/vault/auth/login.ts';
 import { connect } from '../../core/vault/http/server.ts';
-import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
+import { hasCode, SnapshotError, toExpectedError, type Advice, advise } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { bootstrapServer, checkServer } from '../bootstrap/bootstrap-server.ts';
 import type { Recovery } from '../recovery.ts';
@@ -301,8 +301,8 @@ async function withExternalServer<Result>(
   }
 }
 
-async function awaitEmptyServer(server: RecoveryServer, advice: string): Promise<void> {
-  const { initialized } = await server.awaitStatus(START_TIMEOUT_MS, `${advice}, then run this again`);
+async function awaitEmptyServer(server: RecoveryServer, advice: Advice): Promise<void> {
+  const { initialized } = await server.awaitStatus(START_TIMEOUT_MS, advise`${advice}, then run this again`);
   if (initialized)
     throw server.makeError('refused', 'already initialized', 'start a new, empty server for each drill');
 }
@@ -363,10 +363,10 @@ async function logInWithoutKeys(
     if (token) return token;
     throw new SnapshotError('failed', 'no credentials configured');
   } catch (error) {
-    const { code, message, advice } = toExpectedError(error, signal);
+    const { code, message, parts } = toExpectedError(error, signal);
     // The usual advice for a rejected login is about the live cluster, which this server is not.
     throw new SnapshotError('not_opened', `unsealed, but cannot log in: ${message}`, {
-      advice: role_id && code !== 'vault_login_failed' ? advice : LOGIN_ADVICE,
+      advice: role_id && code !== 'vault_login_failed' ? parts.advice : LOGIN_ADVICE,
     });
   }
 }

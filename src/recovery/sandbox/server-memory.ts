@@ -4,7 +4,8 @@
 import { readFile } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
 import { formatBytes } from '../../base/units.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, advise } from '../../errors.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /** The private memory of an empty server and its relay. docs/sizing.md explains the check. */
 const EMPTY_SERVER_BYTES = 150_000_000;
@@ -29,7 +30,8 @@ export function requireServerMemory(batchBytes: number, limits: readonly Availab
     `but ${formatBytes(bytes)} is available ${cgroup ? `in the cgroup ${cgroup}` : 'on this host'}`;
   const advice = cgroup
     ? 'raise the memory limit of the container, or MemoryMax= of the systemd unit or slice'
-    : 'run this on a host with more free memory (docs/sizing.md). If no Vault runs here, you can set "drill.skip_memory_check"';
+    : advise`run this on a host with more free memory (${guideLink('docs/sizing.md')}). If no Vault runs
+      here, you can set "drill.skip_memory_check"`;
   throw new SnapshotError('failed', fact, { advice });
 }
 

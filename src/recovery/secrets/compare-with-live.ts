@@ -9,7 +9,7 @@ import { toShellWord } from '../../base/text/shell-word.ts';
 import { isNestedDeeperThan } from '../../core/snapshot/record-fields.ts';
 import { isSafeName, unsafeNameError } from '../../core/vault/http/request-path.ts';
 import { parseExactly } from '../../core/vault/http/server.ts';
-import { ignoreCodes, SnapshotError, toExpectedError, tryOrUndefined } from '../../errors.ts';
+import { ignoreCodes, SnapshotError, toExpectedError, tryOrUndefined, advise, cli, type Advice } from '../../errors.ts';
 import { unknownFormatError } from '../barrier/barrier.ts';
 import type { StoredSecret } from '../barrier/secret-reader.ts';
 import { requireSameKind } from './check-request.ts';
@@ -161,12 +161,12 @@ async function findLostSettings(
   { path, settings, expiresAt }: WantedItem,
   { live, store, readLifetime }: Comparison,
 ): Promise<SnapshotError | undefined> {
-  const refuse = (fact: string, advice: string) =>
+  const refuse = (fact: string, advice: Advice) =>
     new SnapshotError('refused', fact, { subject: path, advice });
   if (unknownSettings.length > 0)
     return refuse(
       `has settings that this version cannot recover: ${unknownSettings.join(', ')}`,
-      'update vault-snapshotd, or run "vault-snapshotd shell" and copy it from there',
+      advise`update vault-snapshotd, or run ${cli('shell')} and copy it from there`,
     );
   const names = [...Object.keys(settings), ...(expiresAt ? ['expiry'] : [])];
   if (store.kind === 'plain' && names.length > 0)
@@ -256,7 +256,7 @@ function parseValue(
   if (isNestedDeeperThan(fields, MAX_DEPTH))
     throw new SnapshotError('refused', `is nested more than ${MAX_DEPTH} levels deep`, {
       subject: path,
-      advice: 'if you need it, run "vault-snapshotd shell" and copy it from there',
+      advice: advise`if you need it, run ${cli('shell')} and copy it from there`,
     });
   return fields;
 }

@@ -1,6 +1,6 @@
 // The input and the result of comparing an item from a snapshot with the live cluster.
 
-import type { SnapshotError } from '../../errors.ts';
+import type { SnapshotError, Advice } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type * as kv from './kv.ts';
 
@@ -82,7 +82,7 @@ export interface Difference {
 export interface Caveat {
   readonly subject: string;
   readonly message: string;
-  readonly fix: string;
+  readonly fix: Advice;
   /** A caveat with a code makes the command fail, because a part of the item is not recovered. */
   readonly code?: 'refused';
 }

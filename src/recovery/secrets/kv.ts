@@ -19,8 +19,9 @@ import {
   type MountInfo,
   readMount,
 } from '../../core/vault/kv-access.ts';
-import { hasCode, ignoreCodes, SnapshotError } from '../../errors.ts';
+import { hasCode, ignoreCodes, SnapshotError, advise } from '../../errors.ts';
 import type { SecretVersion } from '../barrier/kv-records.ts';
+import { guideLink } from '../../base/guide.ts';
 
 /**
  * A KV or transit secrets engine. Vault's ACL policies are treated as one more engine, because they are read
@@ -41,7 +42,8 @@ export interface SecretsEngine extends KvAccess {
 const POLICIES_MOUNT = 'sys/policies/acl/';
 
 export const SINGLE_ROLE_ADVICE =
-  'to get back a role or another entry, copy it from a snapshot: see docs/recover.md#recover-a-single-role';
+  advise`to get back a role or another entry, copy it from a snapshot: see
+    ${guideLink('docs/recover.md#recover-a-single-role')}`;
 
 /** Only OpenBao has the version and the settings. */
 const PolicyResponse = v.object({

@@ -2,13 +2,14 @@
 // and key holders can take minutes to type their keys. So the leader can change at any time before the first
 // write.
 
+import { LOST_QUORUM_ADVICE } from '../../core/vault/errors.ts';
 import type { Secret } from '../../base/secret.ts';
 import { poll } from '../../base/time/clock.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
 import * as api from '../../core/vault/api.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
 import { connectLeader } from '../../core/vault/leader.ts';
-import { ignoreCodes, ignoreFailure, LOST_QUORUM_ADVICE, SnapshotError } from '../../errors.ts';
+import { ignoreCodes, ignoreFailure, SnapshotError, advise, quotedCommand } from '../../errors.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import type { LiveCluster } from './live-cluster.ts';
 
@@ -92,7 +93,8 @@ export class LeaderConnection {
       'vault_no_leader',
       `vault: no leader found within ${ELECTION_POLL.timeoutMs / 1000} s`,
       {
-        advice: `run "vault status" or "bao status" on each node. If one is active, add it to "addr". ${LOST_QUORUM_ADVICE}`,
+        advice: advise`run ${quotedCommand('vault status')} or ${quotedCommand('bao status')} on each
+          node. If one is active, add it to "addr". ${LOST_QUORUM_ADVICE}`,
       },
     );
   }

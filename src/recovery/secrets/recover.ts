@@ -25,7 +25,7 @@ import { NEVER_ABORTED } from '../../base/async/timeout.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount } from '../../base/units.ts';
 import { DENIED_LOOKUP } from '../../core/vault/errors.ts';
-import { ignoreCodes, SnapshotError, toExpectedError, toSnapshotError } from '../../errors.ts';
+import { ignoreCodes, SnapshotError, toExpectedError, toSnapshotError, advise, cli, quotedCommand } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { type SafetySnapshotRequest, saveCurrentState } from '../restore/safety-snapshot.ts';
@@ -41,7 +41,7 @@ export async function requireAccess({ server, token, ask, namespace, program }: 
   const { server_version: version, product } = await server.describe(token);
   if (version.includes('+ent'))
     throw new SnapshotError('refused', 'cannot read snapshots from Vault Enterprise without a server', {
-      advice: 'run "vault-snapshotd shell" and copy the secrets from there',
+      advice: advise`run ${cli('shell')} and copy the secrets from there`,
     });
   if (namespace && product === 'vault')
     throw new SnapshotError('usage', `namespace ${namespace}: this edition of Vault has no namespaces`, {
@@ -56,7 +56,7 @@ export async function requireAccess({ server, token, ask, namespace, program }: 
   }
   throw new SnapshotError('vault_denied', DENIED_LOOKUP, {
     subject: server.address,
-    advice: `log in with "${program} login", or set VAULT_TOKEN`,
+    advice: advise`log in with ${quotedCommand(`${program} login`)}, or set VAULT_TOKEN`,
   });
 }
 
@@ -157,10 +157,12 @@ async function confirmUnsaved(
   const error = toExpectedError(thrown, signal);
   const message = `cannot save the current state: ${error.message}`;
   // The suggested command has the leader's URL, because "snapshot save" fails on a standby.
-  const byHand = `save it with "${program} operator raft snapshot save -address=${toShellWord(server.address)} FILE"`;
+  const byHand = advise`save it with
+    ${quotedCommand(`${program} operator raft snapshot save -address=${toShellWord(server.address)} FILE`)}`;
   if (confirm) print(message);
   if (await confirm?.(`To continue, ${byHand}. Have you saved it?`)) return;
-  const advice = `use a destination that you can write to. Or ${byHand}, and run this in a terminal without --yes`;
+  const advice = advise`use a destination that you can write to. Or ${byHand}, and run this in a terminal
+    without --yes`;
   throw error.reworded({ message, advice });
 }
 

@@ -14,6 +14,7 @@ import type { CommandContext } from '../../context.ts';
 import type { Result } from '../../result.ts';
 import { runSidecarCommand } from '../bootstrap-sidecar.ts';
 import { withRecovery } from '../recovery.ts';
+import { advise, cli, type Advice } from '../../../errors.ts';
 
 /** Restores the latest snapshot into an empty server. If the command is killed, the next run continues. */
 export async function run(context: CommandContext): Promise<Result | number> {
@@ -70,7 +71,7 @@ function describeOutcome(outcome: BootstrapResult, address: string): Result {
 
   const keySteps = lacksRecoveryKeys(outcome.snapshot) ? [CREATE_RECOVERY_KEYS_STEP] : [];
   const steps = [...listNextSteps(outcome.snapshot), ...keySteps].map(
-    (step, index) => `${index + 1}. ${step}`,
+    (step, index) => advise`${index + 1}. ${step}`,
   );
   return {
     summary: [`${address}: has the snapshot and is unsealed. Next steps:`, ...steps],
@@ -80,14 +81,14 @@ function describeOutcome(outcome: BootstrapResult, address: string): Result {
 }
 
 /** Lists what the operator has to do now that the first node has the snapshot. */
-function listNextSteps({ takenAt, seal, kit }: Snapshot): readonly string[] {
+function listNextSteps({ takenAt, seal, kit }: Snapshot): readonly Advice[] {
   const time = `${takenAt.toISOString().slice(0, 16)}Z`;
   const usesShamir = seal?.type === 'shamir';
   const join = 'if there are other nodes, join them with empty data directories';
   // With auto-unseal, a restore does not seal the server, so it can keep the temporary cluster's TLS key for
   // raft. It only loads the snapshot's key if that was ever rotated, which first happens after a day. New nodes
   // get the snapshot's key, and so could not connect.
-  const steps = usesShamir
+  const steps: Advice[] = usesShamir
     ? [`${join}, and unseal them with the same keys`]
     : [
         'restart this node, and any that have already joined it: until then, new nodes might stay sealed',
@@ -97,7 +98,8 @@ function listNextSteps({ takenAt, seal, kit }: Snapshot): readonly string[] {
   steps.push(
     `let services log in again: tokens created after ${time} no longer work`,
     `manually revoke database and cloud credentials that were issued after ${time}`,
-    'start the daemon, then run "vault-snapshotd snapshot". If this is a clone, first give it its own prefix or bucket',
+    advise`start the daemon, then run ${cli('snapshot')}. If this is a clone, first give it its own prefix
+      or bucket`,
   );
   // A server keeps the name that it has generated during its initialization in memory.
   if (usesShamir)

@@ -21,6 +21,7 @@ import type { CommandContext } from '../../context.ts';
 import { parsePastTime } from '../../parse-past-time.ts';
 import type { Result, Row } from '../../result.ts';
 import { withRecovery } from '../recovery.ts';
+import { advise, cli, quotedCommand } from '../../../errors.ts';
 
 /**
  * If there are more changes than this, a summary above the table shows the number of changes in each folder.
@@ -81,8 +82,8 @@ function describeDiff(
   if (comparesWithLatest && from === to && rows.length === 0) {
     // The named snapshot is the latest, so it was compared with itself. Do not say "nothing has changed",
     // because the operator could take that as a statement about the running cluster.
-    const advice = 'To see what has changed since then, run "vault-snapshotd snapshot" first';
-    return { summary: [`nothing to compare: ${from} is the latest snapshot. ${advice}`], rows, problems: [] };
+    const advice = advise`To see what has changed since then, run ${cli('snapshot')} first`;
+    return { summary: [advise`nothing to compare: ${from} is the latest snapshot. ${advice}`], rows, problems: [] };
   }
 
   const sealed = [...new Set([...before.sealedNamespaces, ...after.sealedNamespaces])].sort();
@@ -112,11 +113,11 @@ function countByFolder(changes: readonly Change[]): readonly string[] {
 
 /** Returns the warning about a namespace with its own seal. */
 function describeUncompared(namespace: string): Note {
-  const open = 'run "vault-snapshotd shell --snapshot NAME" for each snapshot';
+  const open = advise`run ${cli('shell --snapshot NAME')} for each snapshot`;
   return {
     subject: namespace,
     message: 'secrets not compared: this namespace has its own seal',
-    fix: `to read them, ${open}, then "${formatUnsealCommand(namespace)}" there`,
+    fix: advise`to read them, ${open}, then ${quotedCommand(formatUnsealCommand(namespace))} there`,
   };
 }
 

@@ -5,7 +5,7 @@ import { type Note, toNote } from '../../../base/note.ts';
 import { formatCount, formatTime } from '../../../base/units.ts';
 import type { ManualSnapshot } from '../../../core/snapshot/manifest.ts';
 import { isSafeName } from '../../../core/vault/http/request-path.ts';
-import { SnapshotError, toSnapshotError } from '../../../errors.ts';
+import { SnapshotError, toSnapshotError, advise, cli } from '../../../errors.ts';
 import { matchesWantedPath } from '../../../recovery/barrier/secret-reader.ts';
 import { withTemporaryKit } from '../../../recovery/make-kit.ts';
 import { lockRecovery, type Recovery } from '../../../recovery/recovery.ts';
@@ -43,6 +43,7 @@ import type { Result, Row } from '../../result.ts';
 import { createChangePrompt } from '../choose-change.ts';
 import { confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
+import { guideLink } from '../../../base/guide.ts';
 
 /** Recovers lost secrets and policies, or lists their versions. */
 export async function run(context: CommandContext): Promise<Result> {
@@ -264,8 +265,8 @@ const DISABLE_RAW_REMINDER: Note = {
   subject: 'sys/raw',
   message: 'is still enabled, and bypasses all policies',
   fix:
-    'remove "raw_storage_endpoint" on each node and restart it, the leader last: ' +
-    'see docs/recover.md#recover-a-disabled-engine',
+    advise`remove "raw_storage_endpoint" on each node and restart it, the leader last: see
+      ${guideLink('docs/recover.md#recover-a-disabled-engine')}`,
 };
 
 /**
@@ -349,12 +350,12 @@ function normalizePath(word: string): string {
 
 /** A snapshot that is there but cannot be read makes the command fail. Any other gap is a warning. */
 function toGapNote({ kind, error }: TimelineGap): Note {
-  const note = { message: `the list might be incomplete: ${error.message}`, fix: error.advice };
+  const note = { message: `the list might be incomplete: ${error.message}`, fix: error.parts.advice };
   return kind === 'damaged' || kind === 'unreadable' ? { ...note, code: error.code } : note;
 }
 
 function toNotFoundNote(subject: string): Note {
-  const fix = 'check the path. "vault-snapshotd recover FOLDER/ --versions" lists what a folder contained';
+  const fix = advise`check the path. ${cli('recover FOLDER/ --versions')} lists what a folder contained`;
   return { subject, code: 'not_found', message: 'not found in any snapshot', fix };
 }
 

@@ -5,7 +5,7 @@ import { NO_LOG } from '../../../base/log.ts';
 import { type Note, toNote } from '../../../base/note.ts';
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatDuration } from '../../../base/units.ts';
-import { toSnapshotError } from '../../../errors.ts';
+import { toSnapshotError, advise, bareCommand, type Advice } from '../../../errors.ts';
 import type { Recovery } from '../../../recovery/recovery.ts';
 import { CREATE_RECOVERY_KEYS_STEP, lacksRecoveryKeys } from '../../../recovery/recovery-keys.ts';
 import type { Guard } from '../../../recovery/restore/guards.ts';
@@ -26,6 +26,7 @@ import { printPlan } from '../../render/print.ts';
 import type { Result } from '../../result.ts';
 import { confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
+import { guideLink } from '../../../base/guide.ts';
 
 /** Rolls a running cluster back to a snapshot. */
 export async function run(context: CommandContext): Promise<Result> {
@@ -103,7 +104,7 @@ function describePlan({ snapshot, target, guards, warnings }: RestorePlan, concl
       problems.push({
         subject,
         message: finding,
-        fix: `${risk.advice}. Or accept the risk when "restore" asks`,
+        fix: advise`${risk.advice}. Or accept the risk when "restore" asks`,
       });
   }
   problems.push(...warnings);
@@ -137,7 +138,8 @@ function resultOf({ error, risk }: Guard): string {
 
 const LOG_IN_AGAIN = 'log in again, because your token is newer than the snapshot';
 const GENERATE_ROOT_TOKEN =
-  'If you cannot, create a root token with the unseal keys: see docs/recover.md#roll-back-the-cluster';
+  advise`If you cannot, create a root token with the unseal keys: see
+    ${guideLink('docs/recover.md#roll-back-the-cluster')}`;
 
 /** Lists what the operator has to do now that the cluster is restored. */
 function describeCompletedRestore(restore: CompletedRestore, flags: Flags): Result {
@@ -145,9 +147,9 @@ function describeCompletedRestore(restore: CompletedRestore, flags: Flags): Resu
   const { server, standbys, cluster, unhealthyNodes = [] } = target;
   const time = formatMinute(snapshot.takenAt);
 
-  const steps: string[] = [];
+  const steps: Advice[] = [];
   const hasKeys = !lacksRecoveryKeys(snapshot);
-  if (restore.isTokenRejected) steps.push(hasKeys ? `${LOG_IN_AGAIN}. ${GENERATE_ROOT_TOKEN}` : LOG_IN_AGAIN);
+  if (restore.isTokenRejected) steps.push(hasKeys ? advise`${LOG_IN_AGAIN}. ${GENERATE_ROOT_TOKEN}` : LOG_IN_AGAIN);
   // OpenBao's standbys keep old data in memory after a restore, so the operator has to restart them.
   if (cluster.product === 'openbao' && standbys.length > 0)
     steps.push(
@@ -163,7 +165,7 @@ function describeCompletedRestore(restore: CompletedRestore, flags: Flags): Resu
     `manually revoke database and cloud credentials that were issued after ${time}`,
   );
   if (safetySnapshotName)
-    steps.push(`to undo this: ${formatUndoCommand(restore, safetySnapshotName, flags)}`);
+    steps.push(advise`to undo this: ${bareCommand(formatUndoCommand(restore, safetySnapshotName, flags))}`);
 
   const duration = formatDuration(restore.durationMs);
   return {

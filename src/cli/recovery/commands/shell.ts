@@ -7,11 +7,13 @@ import { withSnapshot } from '../../../selection/choose.ts';
 import { loadSingleCluster } from '../../clusters/clusters.ts';
 import type { CommandContext } from '../../context.ts';
 import { withRecovery } from '../recovery.ts';
+import { advise, quotedCommand } from '../../../errors.ts';
+import { guideLink } from '../../../base/guide.ts';
 
 const NO_ROOT_TOKEN_NOTICE =
-  'the cluster had no recovery keys when this snapshot was taken, so the shell gets no root token. ' +
-  'It uses the configured credentials. For more permissions, run "bao login" there, ' +
-  'or see docs/openbao.md#self-initialization';
+  advise`the cluster had no recovery keys when this snapshot was taken, so the
+    shell gets no root token. It uses the configured credentials. For more permissions, run
+    ${quotedCommand('bao login')} there, or see ${guideLink('docs/openbao.md#self-initialization')}`;
 
 /**
  * Opens a snapshot in an isolated server, and runs a shell or a command against it. Returns its exit code.
@@ -22,7 +24,7 @@ export async function run(context: CommandContext): Promise<number> {
   return await withRecovery(loaded, context, 'ask', (recovery) =>
     withSnapshot(recovery, { ...flags, purpose: 'use data' }, async (verified) => {
       requirePrograms(recovery, command);
-      if (acceptsNoKeys(recovery, verified)) recovery.print(`${verified.name}: ${NO_ROOT_TOKEN_NOTICE}`);
+      if (acceptsNoKeys(recovery, verified)) recovery.print(advise`${verified.name}: ${NO_ROOT_TOKEN_NOTICE}`);
       if (recovery.askForKeys) await checkIsolatedServer(recovery, verified);
       const purpose = command[0] === undefined ? 'a shell' : `the command ${command[0]}`;
       writeAuditLog(`opens ${verified.name} of ${verified.takenAt.toISOString()} for ${purpose}`, host);

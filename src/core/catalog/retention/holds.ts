@@ -2,7 +2,7 @@
 
 import { formatDuration, HOUR_MS, MINUTE_MS } from '../../../base/units.ts';
 import { keepsEverything, type RetentionPolicy } from '../../../configuration/keys/retention.ts';
-import { type Advice, advise, cli, type ErrorCode, SnapshotError } from '../../../errors.ts';
+import { type Advice, advise, cli, type ErrorCode, SnapshotError, quotedCommand } from '../../../errors.ts';
 import { timeOfFile } from '../../snapshot/name.ts';
 import {
   isFromOtherCluster,
@@ -231,7 +231,8 @@ export function findPauseReason(
   // Clock skew of up to an hour is tolerated, because the shortest calendar rule is `hourly`.
   if (Math.abs(skewMs) <= HOUR_MS) return undefined;
   const difference = `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'}`;
-  const advice = 'correct the wrong clock, for example with "timedatectl set-ntp true"';
+  const advice = advise`correct the wrong clock, for example with
+    ${quotedCommand('timedatectl set-ntp true')}`;
   return pausedError(`this host's clock is ${difference} Vault's clock`, advice);
 }
 

@@ -4,7 +4,7 @@ import { withTimeout } from '../../../base/async/timeout.ts';
 import type { Log } from '../../../base/log.ts';
 import { intervalMs } from '../../../base/time/schedule.ts';
 import { describePolicy } from '../../../configuration/keys/retention.ts';
-import { SnapshotError, toExpectedError, toSnapshotError } from '../../../errors.ts';
+import { SnapshotError, toExpectedError, toSnapshotError, advise, cli, quotedCommand } from '../../../errors.ts';
 import { describeBreak } from '../../catalog/breaks.ts';
 import { type CommitContext, commit, type DeletionResult } from '../../catalog/commit.ts';
 import { inspectNewFiles } from '../../catalog/read/inspect-new-files.ts';
@@ -84,7 +84,8 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
  */
 async function reclaim(storage: Storage, remainingMs: number, log: Log, task: Task): Promise<void> {
   const advice =
-    'free the space yourself with "restic prune", or with "rustic prune" if the daemon uses rustic';
+    advise`free the space yourself with ${quotedCommand('restic prune')}, or with
+      ${quotedCommand('rustic prune')} if the daemon uses rustic`;
   const fact = 'pruning the repository has failed: timed out';
   const timeoutError = () =>
     new SnapshotError('storage_unavailable', fact, { subject: storage.name, advice });
@@ -201,7 +202,7 @@ function logExtraRetention(
   const { breaks = [], lower_retain } = catalog ?? {};
   if (lower_retain && lower_retain.applies_at !== previous?.lower_retain?.applies_at) {
     const { retain, applies_at } = lower_retain;
-    const advice = 'to apply it now, run "vault-snapshotd prune"';
+    const advice = advise`to apply it now, run ${cli('prune')}`;
     const fields = { event: 'retain_lowered', retain: describePolicy(retain), applies_at, advice };
     log.info(fields, '"retain" keeps less than before, so it applies in two days');
   }

@@ -1,6 +1,6 @@
 // How to treat an archive from a newer server, which has files or records that we do not know.
 
-import { SnapshotError } from '../../../errors.ts';
+import { SnapshotError, advise, cli } from '../../../errors.ts';
 import type { ArchiveSummary } from './archive.ts';
 import { isLegacyShamir, KEYRING_KEY, SEAL_CONFIG_KEY, WRAPPED_ROOT_KEY } from './archive-contents.ts';
 
@@ -19,7 +19,7 @@ export function requireKnownContents(snapshotName: string, files: Iterable<strin
   if (names === '') return;
   throw new SnapshotError('check_failed', `cannot be read without a server: unknown format in ${names}`, {
     subject: snapshotName,
-    advice: 'update vault-snapshotd, or read it with "vault-snapshotd shell"',
+    advice: advise`update vault-snapshotd, or read it with ${cli('shell')}`,
   });
 }
 

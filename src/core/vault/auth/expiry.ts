@@ -8,8 +8,9 @@
 import * as v from 'valibot';
 import { DateString, type Parsed } from '../../../base/schema.ts';
 import { DAY_MS, formatTime, WEEK_MS } from '../../../base/units.ts';
-import { type ErrorCode, SnapshotError } from '../../../errors.ts';
+import { type ErrorCode, SnapshotError, advise, type Advice } from '../../../errors.ts';
 import { RESTART_ADVICE, UNLOCK_ADVICE } from './explain-rejection.ts';
+import { guideLink } from '../../../base/guide.ts';
 
 /** What is known about one of the credentials with which this node reaches Vault. */
 export const CredentialStateSchema = v.object({
@@ -82,8 +83,8 @@ export const CREDENTIAL_NAMES = {
 } as const satisfies Record<CredentialState['kind'], string>;
 
 const NEW_SECRET_ID_ADVICE =
-  'create a new secret_id, and replace it on every node that uses this one ' +
-  '(docs/troubleshooting.md#create-a-new-secret_id)';
+  advise`create a new secret_id, and replace it on every node that uses this
+    one (${guideLink('docs/troubleshooting.md#create-a-new-secret_id')})`;
 
 /**
  * Describes a credential that needs attention. The message continues a sentence that begins with the name of
@@ -92,14 +93,14 @@ const NEW_SECRET_ID_ADVICE =
 export function toCredentialError(credential: CredentialState, now: Date): SnapshotError {
   const [code, fact, advice] = explain(credential, now);
   return new SnapshotError(code, fact, {
-    advice: credential.needs_restart ? `${advice}. ${RESTART_ADVICE}` : advice,
+    advice: credential.needs_restart ? advise`${advice}. ${RESTART_ADVICE}` : advice,
   });
 }
 
 function explain(
   { kind, status, reason, expires_at }: CredentialState,
   now: Date,
-): readonly [ErrorCode, fact: string, advice: string] {
+): readonly [ErrorCode, fact: string, advice: Advice] {
   const end = new Date(expires_at ?? now);
   const hasExpired = end <= now;
   const expires = `${hasExpired ? 'expired' : 'expires'} at ${formatTime(end)}`;
@@ -125,7 +126,7 @@ function explain(
       return [
         'vault_login_failed',
         `was rejected, ${impact}: ${reason}`,
-        `${NEW_SECRET_ID_ADVICE}. ${UNLOCK_ADVICE}`,
+        advise`${NEW_SECRET_ID_ADVICE}. ${UNLOCK_ADVICE}`,
       ];
     case 'unreadable':
       return [

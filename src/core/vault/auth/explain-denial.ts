@@ -1,4 +1,4 @@
-import { hasCode, type SnapshotError } from '../../../errors.ts';
+import { hasCode, type SnapshotError, advise } from '../../../errors.ts';
 import * as api from '../api.ts';
 import { hasCondition } from '../errors.ts';
 import type { Server } from '../http/server.ts';
@@ -32,6 +32,6 @@ export async function explainDenial(
   const isCertain = ttlMs > 0 || hasCondition(denial, 'invalid token');
   const advice = isCertain
     ? REPLACE_TOKEN_ADVICE
-    : `${REPLACE_TOKEN_ADVICE}. If it is still valid, ${denial.advice}`;
+    : advise`${REPLACE_TOKEN_ADVICE}. If it is still valid, ${denial.parts.advice}`;
   return denial.reworded({ advice });
 }

@@ -1,13 +1,16 @@
 import { isSystemdCredential } from '../../../configuration/local-secrets.ts';
 import { authMethodOf, type LoginSettings } from '../../../configuration/login.ts';
-import type { SnapshotError } from '../../../errors.ts';
+import { type SnapshotError, advise, quotedCommand, joinAdvice } from '../../../errors.ts';
+import { guideLink } from '../../../base/guide.ts';
 
-export const RESTART_ADVICE = 'If you replace a systemd credential, run "systemctl restart vault-snapshotd"';
+export const RESTART_ADVICE = advise`If you replace a systemd credential, run
+  ${quotedCommand('systemctl restart vault-snapshotd')}`;
 export const UNLOCK_ADVICE =
-  'If valid credentials get status 403, unlock the role (docs/troubleshooting.md#create-a-new-secret_id)';
+  advise`If valid credentials get status 403, unlock the role
+    (${guideLink('docs/troubleshooting.md#create-a-new-secret_id')})`;
 const KUBERNETES_ADVICE =
-  "check that the role exists in Vault, and allows this pod's service account, namespace and audience " +
-  '(docs/kubernetes.md#if-the-login-fails)';
+  advise`check that the role exists in Vault, and allows this pod's service
+    account, namespace and audience (${guideLink('docs/kubernetes.md#if-the-login-fails')})`;
 
 /**
  * Returns the error of a rejected login, with the steps that new credentials need before they work:
@@ -28,10 +31,10 @@ export function explainRejection(rejection: SnapshotError, settings: LoginSettin
       advice: 'set "secret_id". If the role needs none, check "role_id" and the auth mount',
     });
 
-  const steps = [rejection.advice];
+  const steps = [rejection.parts.advice];
   if (isAppRole) steps.push('If the secret_id is no longer valid, create a new one');
   const sources = [settings.role_id, settings.secret_id];
   if (sources.some((source) => source && isSystemdCredential(source))) steps.push(RESTART_ADVICE);
   if (isAppRole) steps.push(UNLOCK_ADVICE);
-  return rejection.reworded({ advice: steps.join('. ') });
+  return rejection.reworded({ advice: joinAdvice(steps, '. ') });
 }

@@ -12,6 +12,7 @@ import type { Clock } from '../../../base/time/clock.ts';
 import { MINUTE_MS } from '../../../base/units.ts';
 import { advise, hasCode, SnapshotError, toFault } from '../../../errors.ts';
 import type { LoginRequest } from './auth-methods.ts';
+import { guideLink } from '../../../base/guide.ts';
 
 const STANDBY_WAIT_MS = 65 * MINUTE_MS;
 const FIRST_WAIT_MS = MINUTE_MS;
@@ -108,7 +109,8 @@ export class LoginBackoff {
     const fact = `${error.fact}; next login attempt in ${Math.ceil(remainingMs / 1000)} s`;
     // On the leader, the alert about the failed snapshot already says how to retry.
     if (!isStandby) throw error.reworded({ fact });
-    const advice = advise`${error.parts.advice}. To retry sooner, see docs/secrets.md#rejected-logins`;
+    const advice = advise`${error.parts.advice}. To retry sooner, see
+      ${guideLink('docs/secrets.md#rejected-logins')}`;
     throw error.reworded({ fact, advice });
   }
 }

@@ -6,7 +6,7 @@ import { type Environment, Secret } from '../../../base/secret.ts';
 import { toOneLine } from '../../../base/text/one-line.ts';
 import { authMethodOf, type LoginSettings } from '../../../configuration/login.ts';
 import { HOP_LIMIT_ADVICE } from '../../../configuration/stores/aws-sdk.ts';
-import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError } from '../../../errors.ts';
+import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError, advise, quotedCommand, type Advice } from '../../../errors.ts';
 import * as api from '../api.ts';
 import { vaultError } from '../errors.ts';
 import type { RunCommand, Server } from '../http/server.ts';
@@ -67,7 +67,7 @@ export async function readCredentials(
   signal: AbortSignal,
 ): Promise<LoginRequest> {
   const method = authMethodOf(settings);
-  const fail = (message: string, advice?: string) =>
+  const fail = (message: string, advice?: Advice) =>
     new SnapshotError('secret_unavailable', `auth method ${method}: ${message}`, { advice });
   const { vault_auth_role: role, vault_auth_path: mount, vault_auth_options } = settings;
   const options = vault_auth_options ?? {};
@@ -92,7 +92,7 @@ export async function readCredentials(
     const message = toOneLine(error instanceof Error ? error.message : String(error), 300);
     const advice = 'check the identity of this host or pod, and whether it can reach the metadata service';
     const lacksAwsRole = fieldOf(error, 'name') === 'CredentialsProviderError';
-    throw fail(message, lacksAwsRole ? `${advice}. ${HOP_LIMIT_ADVICE}` : advice);
+    throw fail(message, lacksAwsRole ? advise`${advice}. ${HOP_LIMIT_ADVICE}` : advice);
   }
 }
 
@@ -142,7 +142,8 @@ function toLoginError(error: unknown): unknown {
   if (![400, 401, 403, 404, 405].includes(status) || !hasReachedVault) return error;
   const isNotMounted = status === 404 || status === 405;
   const advice = isNotMounted
-    ? 'enable the auth method, or correct "vault_auth_path": "vault auth list" or "bao auth list" shows all paths'
+    ? advise`enable the auth method, or correct "vault_auth_path": ${quotedCommand('vault auth list')} or
+      ${quotedCommand('bao auth list')} shows all paths`
     : undefined;
   return new SnapshotError('vault_login_failed', fact, { subject, path, cause, advice });
 }

@@ -4,8 +4,9 @@
 // because our URL parser, a proxy or the server would resolve them to a path outside their mount, however
 // they are encoded.
 
-import { SnapshotError, tryOrUndefined } from '../../../errors.ts';
+import { SnapshotError, tryOrUndefined, advise } from '../../../errors.ts';
 import { vaultError } from '../errors.ts';
+import { guideLink } from '../../../base/guide.ts';
 
 /** Matches control characters, lone surrogates, and the character that replaces bytes that are not UTF-8. */
 const UNPRINTABLE = /[\p{Cc}\p{Cs}\uFFFD]/u;
@@ -50,7 +51,7 @@ export function isSafeName(name: string): boolean {
 export function unsafeNameError(path: string): SnapshotError {
   return new SnapshotError('refused', 'skipped, because this name is not safe in a request', {
     subject: path,
-    advice: 'if you need this item, see docs/recover.md#skipped-names',
+    advice: advise`if you need this item, see ${guideLink('docs/recover.md#skipped-names')}`,
   });
 }
 

@@ -11,7 +11,7 @@ import {
   sendForSdk,
 } from '../../../configuration/stores/aws-sdk.ts';
 import { requestStore } from '../../../configuration/stores/request-store.ts';
-import { reasonOf, SnapshotError, throwIfAborted } from '../../../errors.ts';
+import { reasonOf, SnapshotError, throwIfAborted, type Advice, advise } from '../../../errors.ts';
 import type { CloudIdentity, SealContext, SealDefinition, TemporaryCredentials } from './contract.ts';
 import type { SealSettings } from './seal-stanzas.ts';
 
@@ -129,8 +129,8 @@ function createIdentity(settings: LocatedSettings, env: Environment): CloudIdent
   return {
     kmsName: 'AWS KMS',
     advice:
-      'give this host or pod a role that can use the KMS key, ' +
-      `or set AWS_PROFILE or AWS_ACCESS_KEY_ID. ${HOP_LIMIT_ADVICE}`,
+      advise`give this host or pod a role that can use the KMS key, or set AWS_PROFILE or
+        AWS_ACCESS_KEY_ID. ${HOP_LIMIT_ADVICE}`,
     selectors: LOGIN_SETTINGS.map((name) => settings[name]),
     path: '/aws',
     serverVariables: (url) => ({ AWS_CONTAINER_CREDENTIALS_FULL_URI: url.href }),
@@ -212,7 +212,7 @@ async function getSessionToken(
   const { hostname: kmsHost } = new URL(endpoint);
   const isAws = [domainOf(region), 'api.aws'].some((domain) => kmsHost.endsWith(`.${domain}`));
   const url = new URL(env.AWS_ENDPOINT_URL_STS || (isAws ? serviceUrl('sts', region) : endpoint));
-  const exchangeError = (reason: string, advice: string) =>
+  const exchangeError = (reason: string, advice: Advice) =>
     new SnapshotError('failed', `cannot exchange the access key for AWS KMS at ${url.host}: ${reason}`, {
       advice,
     });

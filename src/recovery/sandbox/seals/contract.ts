@@ -1,6 +1,7 @@
 import type { Environment } from '../../../base/secret.ts';
 import type { TrustedUsers } from '../../../base/users/trusted-file.ts';
 import type { SealSettings } from './seal-stanzas.ts';
+import type { Advice } from '../../../errors.ts';
 
 /** How long this process waits for credentials. */
 export const LOGIN_TIMEOUT_MS = 30_000;
@@ -34,7 +35,7 @@ export interface CloudIdentity {
   /** The name of the KMS in messages. */
   readonly kmsName: string;
   /** What to do if the login fails. */
-  readonly advice: string;
+  readonly advice: Advice;
   /** The settings that select the identity, without secrets. Two stanzas with the same ones can share it. */
   readonly selectors: readonly (string | undefined)[];
   /** The path that the server's SDK requests. */

@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { unlessAborted, withTimeout } from '../../../base/async/timeout.ts';
 import { MINUTE_MS } from '../../../base/units.ts';
-import { maskSecrets, reasonOf, SnapshotError, throwIfAborted } from '../../../errors.ts';
+import { maskSecrets, reasonOf, SnapshotError, throwIfAborted, advise } from '../../../errors.ts';
 import { CREDENTIALS_URL } from '../isolation.ts';
 import { type CloudIdentity, LOGIN_TIMEOUT_MS, type TemporaryCredentials } from './contract.ts';
 
@@ -94,6 +94,6 @@ function toLoginError(error: unknown, { kmsName, advice }: CloudIdentity): Snaps
   const [firstLine = ''] = maskSecrets(text).split('\n');
   const reason = firstLine.slice(0, MAX_REASON_LENGTH);
   return new SnapshotError('failed', `no credentials for ${kmsName}: ${reason}`, {
-    advice: `${advice}. If the KMS is lost, add --keys FILE with the emergency kit`,
+    advice: advise`${advice}. If the KMS is lost, add --keys FILE with the emergency kit`,
   });
 }

@@ -3,6 +3,7 @@ import { unsafeNameError } from '../../../core/vault/http/request-path.ts';
 import type { Caveat } from '../difference.ts';
 import type { Engine } from './engine.ts';
 import { toSkippedCaveat } from './write-engine.ts';
+import { advise, cli, quotedCommand, type Advice } from '../../../errors.ts';
 
 export function listEngineCaveats(engine: Engine, program: string): readonly Caveat[] {
   return [
@@ -25,9 +26,9 @@ function describeLostChanges(
   program: string,
 ) {
   const since = `after ${formatTime(snapshot.takenAt)}`;
-  const caveat = (message: string, fix: string) => ({ subject: path, message, fix });
+  const caveat = (message: string, fix: Advice) => ({ subject: path, message, fix });
   if (versioned) {
-    const fix = `redo any settings in ${path}config. "vault-snapshotd shell" shows older versions`;
+    const fix = advise`redo any settings in ${path}config. ${cli('shell')} shows older versions`;
     return [caveat(`has no older or deleted versions, and nothing written ${since}`, fix)];
   }
   if (type === 'transit')
@@ -55,8 +56,8 @@ function describeLostChanges(
 
   const leases = caveat('its leases stay revoked', 'let clients request new credentials');
   const rotate =
-    `run "${program} write -f ${path}rotate-role/NAME" for each static role. ` +
-    'Reset a root password by hand';
+    advise`run ${quotedCommand(`${program} write -f ${path}rotate-role/NAME`)} for each
+      static role. Reset a root password by hand`;
   const passwords = caveat(`passwords that Vault rotated ${since} are outdated`, rotate);
   return type === 'database' ? [lostChanges, leases, passwords] : [lostChanges, leases];
 }

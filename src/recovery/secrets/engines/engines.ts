@@ -12,7 +12,7 @@
 // - `engine-caveats.ts` says how the recovered engine differs from the engine that was disabled.
 
 import { writeAuditLog } from '../../../base/host-log.ts';
-import { ignoreCodes, SnapshotError } from '../../../errors.ts';
+import { ignoreCodes, SnapshotError, advise, cli, quotedCommand, type Advice } from '../../../errors.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
 import { SINGLE_ROLE_ADVICE } from '../kv.ts';
@@ -25,6 +25,7 @@ import { checkEngineSettings } from './engine-settings.ts';
 import { rehearseEngines } from './engine-trial.ts';
 import { writeEngine } from './write-engine.ts';
 import { INCOMPLETE_INFIX, writeRecords } from './write-records.ts';
+import { guideLink } from '../../../base/guide.ts';
 
 /** These types of engines need no sys/raw: their own API can write everything that they contain. */
 const TYPES_WITHOUT_RAW = ['kv', 'generic', 'transit'];
@@ -39,10 +40,10 @@ export async function mightBeDisabledEngine(
   { path, targetPath }: RecoveryRequest,
 ): Promise<boolean> {
   if (!path.endsWith('/')) return false;
-  const refuse = (fact: string, advice: string) =>
+  const refuse = (fact: string, advice: Advice) =>
     new SnapshotError('refused', fact, { subject: path, advice });
   if (BUILT_IN_PATHS.includes(path))
-    throw refuse('is built in', 'to roll it back, run "vault-snapshotd restore"');
+    throw refuse('is built in', advise`to roll it back, run ${cli('restore')}`);
 
   const { name, prefix } = parseEnginePath(path);
   const mounts = await ignoreCodes(readEnabledMounts(live, path), 'vault_denied');
@@ -54,8 +55,8 @@ export async function mightBeDisabledEngine(
   );
   if (leftover) {
     const advice =
-      `unless that recovery is still running, run "${formatDisableCommand(live, leftover)}", ` +
-      'then run this again';
+      advise`unless that recovery is still running, run
+        ${quotedCommand(formatDisableCommand(live, leftover))}, then run this again`;
     throw refuse(`${leftover} is from another recovery`, advice);
   }
 
@@ -65,9 +66,10 @@ export async function mightBeDisabledEngine(
   if (occupant && !TYPES_WITHOUT_RAW.includes(mounts[`${name}/`]?.type ?? '')) {
     // Moving the mount would make room, but it revokes its leases and tokens. It might be the very mount
     // that the snapshots have, so the advice leads to a guide that compares their UUIDs first.
-    const replaced = `If an earlier ${path} was disabled, see docs/troubleshooting.md#a-new-engine-is-in-the-way`;
-    if (occupant === path) throw refuse('is in use', `${SINGLE_ROLE_ADVICE}. ${replaced}`);
-    throw refuse(`is in use by ${occupant}`, `name each engine, such as ${occupant}. ${replaced}`);
+    const replaced = advise`If an earlier ${path} was disabled, see
+      ${guideLink('docs/troubleshooting.md#a-new-engine-is-in-the-way')}`;
+    if (occupant === path) throw refuse('is in use', advise`${SINGLE_ROLE_ADVICE}. ${replaced}`);
+    throw refuse(`is in use by ${occupant}`, advise`name each engine, such as ${occupant}. ${replaced}`);
   }
 
   const isInEnabledEngine = mountPaths.some((mountPath) => path.startsWith(mountPath));

@@ -3,7 +3,7 @@
 // engines need `write-records.ts`.
 
 import { inParallel } from '../../../base/async/parallel.ts';
-import { formatMessage, ignoreCodes, SnapshotError, toSnapshotError } from '../../../errors.ts';
+import { formatMessage, ignoreCodes, SnapshotError, toSnapshotError, advise, bareCommand } from '../../../errors.ts';
 import type { Recovery } from '../../recovery.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Caveat, Difference } from '../difference.ts';
@@ -35,7 +35,8 @@ export async function writeEngine(
     return outcomes.flatMap(describeSkipped);
   } catch (thrown) {
     const error = toSnapshotError(thrown);
-    const advice = `resolve the cause, then continue with: ${formatCommand(snapshot.name, folder)}`;
+    const advice = advise`resolve the cause, then continue with:
+      ${bareCommand(formatCommand(snapshot.name, folder))}`;
     throw error.reworded({ subject: path, message: `incomplete: ${error.message}`, advice });
   }
 }
@@ -59,5 +60,5 @@ function describeSkipped({ path, state, caveats = [] }: Difference): readonly Ca
 }
 
 export function toSkippedCaveat(subject: string, error: SnapshotError): Caveat {
-  return { subject, code: 'refused', message: formatMessage(error, subject), fix: error.advice };
+  return { subject, code: 'refused', message: formatMessage(error, subject), fix: error.parts.advice };
 }

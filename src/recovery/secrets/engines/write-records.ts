@@ -12,7 +12,7 @@ import { parseResponse } from '../../../core/vault/errors.ts';
 import { isSafeName, requestPath, singleSegment } from '../../../core/vault/http/request-path.ts';
 import type { VaultRequest } from '../../../core/vault/http/server.ts';
 import { getData, getParsed, type KvAccess } from '../../../core/vault/kv-access.ts';
-import { toSnapshotError } from '../../../errors.ts';
+import { toSnapshotError, advise, quotedCommand } from '../../../errors.ts';
 import type { Mount } from '../../barrier/mount-table.ts';
 import * as recoveryApi from '../../recovery-api.ts';
 import type { Caveat } from '../difference.ts';
@@ -94,7 +94,8 @@ export async function writeRecords(live: LiveCluster, engine: Engine) {
       throw server.makeError('vault_error', `does not list it as ${path}`);
     return await refreshStandbys(live, engine, rawRoot, uuid);
   } catch (thrown) {
-    const advice = `resolve the cause, run "${formatDisableCommand(live, temporaryPath)}", then run this again`;
+    const advice = advise`resolve the cause, run
+      ${quotedCommand(formatDisableCommand(live, temporaryPath))}, then run this again`;
     throw toSnapshotError(thrown).reworded({ advice });
   }
 }

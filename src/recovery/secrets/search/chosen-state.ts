@@ -4,7 +4,7 @@
 
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatTime } from '../../../base/units.ts';
-import { SnapshotError } from '../../../errors.ts';
+import { SnapshotError, advise, bareCommand } from '../../../errors.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { StoredSecret } from '../../barrier/secret-reader.ts';
@@ -167,7 +167,8 @@ async function planUnstored(
 
     const lost =
       doubt?.error.message ?? `its ${describeVersion(version!)} is in no snapshot, and no longer in Vault`;
-    const advice = `to list the other versions, run: vault-snapshotd recover ${toShellWord(item.path)} --versions`;
+    const advice = advise`to list the other versions, run:
+      ${bareCommand(`vault-snapshotd recover ${toShellWord(item.path)} --versions`)}`;
     const isInFolder = request.path.endsWith('/');
     if (isInFolder && (await kv.read(await kv.requireEngine(live, path), path)))
       return {
@@ -202,7 +203,7 @@ function protectNewerValue(
     const note = {
       subject: path,
       message: 'overwritten',
-      fix: `to replace its value, run: ${formatCommand()}`,
+      fix: advise`to replace its value, run: ${bareCommand(formatCommand())}`,
     };
     return { ...difference, write: undefined, refusal: undefined, caveats: [note] };
   }
@@ -210,6 +211,7 @@ function protectNewerValue(
   const isNewer = path !== sourcePath || !version || wasWrittenBefore(version, liveVersion);
   if (state !== 'deleted' || !write || !liveVersion || !isNewer) return difference;
   const fact = `has the newer ${describeVersion(liveVersion)}, which is deleted`;
-  const advice = `undelete that by recovering this path without a time. Or for the older value, run: ${formatCommand()}`;
+  const advice = advise`undelete that by recovering this path without a time. Or for the older value, run:
+    ${bareCommand(formatCommand())}`;
   return { ...difference, write: undefined, refusal: new SnapshotError('refused', fact, { advice }) };
 }

@@ -1,5 +1,5 @@
 import { formatCount } from '../../../base/units.ts';
-import { SnapshotError } from '../../../errors.ts';
+import { SnapshotError, advise, cli } from '../../../errors.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import type { Difference } from '../difference.ts';
@@ -73,7 +73,7 @@ async function explainMissingEngine(
 export function requireWholeEngine(context: SearchContext, path: string): void {
   const engine = listKnownEngines(context).find((known) => known !== path && path.startsWith(known));
   if (!engine) return;
-  const advice = `recover all of it with "vault-snapshotd recover ${engine}"`;
+  const advice = advise`recover all of it with ${cli(`recover ${engine}`)}`;
   throw new SnapshotError('refused', `is inside the disabled engine ${engine}`, { subject: path, advice });
 }
 

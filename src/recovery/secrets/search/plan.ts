@@ -10,7 +10,7 @@
 // for `recover --versions`.
 
 import { formatTime } from '../../../base/units.ts';
-import { ignoreFailure } from '../../../errors.ts';
+import { ignoreFailure, advise, bareCommand } from '../../../errors.ts';
 import type { SnapshotSelector } from '../../../selection/candidates.ts';
 import { withLatestIntact } from '../../../selection/choose.ts';
 import { OtherNodes } from '../../../selection/other-nodes.ts';
@@ -224,7 +224,7 @@ function describeChoices(
     subject: path,
     code: 'refused' as const,
     message: `${what}, ${when}`,
-    fix: `to go back to before that, run: ${formatCommand(before, path)}`,
+    fix: advise`to go back to before that, run: ${bareCommand(formatCommand(before, path))}`,
   }));
   const fix = 'run this in a terminal without --yes, or add --versions';
   const older = { subject: path, message: 'older changes are not listed', fix };
@@ -238,7 +238,8 @@ async function describeNoChange(
 ): Promise<Difference> {
   const fact = 'nothing was deleted or overwritten, compared with these snapshots';
   if (path !== targetPath) {
-    const fix = `to copy it from the latest snapshot, run: ${recovery.formatCommand(latest.name, path)}`;
+    const fix = advise`to copy it from the latest snapshot, run:
+      ${bareCommand(recovery.formatCommand(latest.name, path))}`;
     return {
       path: targetPath,
       state: 'needs a choice',
@@ -251,7 +252,7 @@ async function describeNoChange(
         subject: path,
         code: 'refused',
         message: `${fact}, but the search is incomplete: ${gap.error.message}`,
-        fix: gap.error.advice,
+        fix: gap.error.parts.advice,
       }
     : { subject: path, message: fact, fix: 'to see what they have, add --versions' };
   return { path, state: 'same', caveats: [caveat] };

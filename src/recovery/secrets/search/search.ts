@@ -1,7 +1,7 @@
 // Reads the snapshots that a plan needs, and compares what they have with the cluster.
 
 import { toShellWord } from '../../../base/text/shell-word.ts';
-import { SnapshotError } from '../../../errors.ts';
+import { SnapshotError, advise, quotedCommand, bareCommand } from '../../../errors.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import { TimelineWalk } from '../../../selection/timeline-walk.ts';
@@ -199,7 +199,7 @@ function suggestAlternative(
   if (!alternativePath || !(state instanceof SnapshotError)) return difference;
   const sourcePath = `${request.path}${path.slice(request.targetPath.length)}`;
   const command = formatCommand(before ?? earlier!.snapshot.name, sourcePath, alternativePath);
-  const advice = `to recover the old key under another name, run: ${command}`;
+  const advice = advise`to recover the old key under another name, run: ${bareCommand(command)}`;
   return { ...difference, state: state.reworded({ advice }) };
 }
 
@@ -210,7 +210,8 @@ function refuseOtherEngines({ reader }: DecryptedSnapshot, live: LiveCluster, it
     if (type === 'kv') continue;
     const namespaceFlag = live.namespace ? `-namespace=${toShellWord(live.namespace)} ` : '';
     const move = `${live.program} secrets move ${namespaceFlag}${toShellWord(path)} NEW_PATH`;
-    const advice = `to recover the old engine, first run "${move}". Clients of the new engine then need that path`;
+    const advice = advise`to recover the old engine, first run ${quotedCommand(move)}. Clients of the new
+      engine then need that path`;
     throw new SnapshotError('refused', `is in use, but was a ${type} engine`, { subject: path, advice });
   }
 }

@@ -6,7 +6,7 @@ import { toShellWord } from '../../../base/text/shell-word.ts';
 import { BINARY_NAMES } from '../../../core/vault/cluster-facts.ts';
 import { requestPath } from '../../../core/vault/http/request-path.ts';
 import { getData } from '../../../core/vault/kv-access.ts';
-import { ignoreCodes, SnapshotError } from '../../../errors.ts';
+import { ignoreCodes, SnapshotError, advise, bareCommand, joinAdvice } from '../../../errors.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 
 /** Returns a refusal if the snapshot has this path in another namespace than the one that is selected. */
@@ -26,13 +26,13 @@ export function findNamespaceMismatch(
   const names = storedNamespace.slice(0, -1).split('/');
   const commands = names.map((name, depth) => {
     const parentFlag = depth > 0 ? `-namespace=${toShellWord(names.slice(0, depth).join('/'))} ` : '';
-    return `${live.program} namespace create ${parentFlag}${toShellWord(name)}`;
+    return bareCommand(`${live.program} namespace create ${parentFlag}${toShellWord(name)}`);
   });
   return new SnapshotError('refused', `was in the namespace ${names.join('/')}`, {
     subject: path,
     advice:
-      `create the namespace if it is missing: ${commands.join('; ')}. ` +
-      `Then write ${formatArguments(fullPath, storedNamespace)}`,
+      advise`create the namespace if it is missing: ${joinAdvice(commands, '; ')}.
+      Then write ${formatArguments(fullPath, storedNamespace)}`,
   });
 }
 

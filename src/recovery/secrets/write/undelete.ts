@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { toShellWord } from '../../../base/text/shell-word.ts';
-import { SnapshotError } from '../../../errors.ts';
+import { SnapshotError, advise, bareCommand } from '../../../errors.ts';
 import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { Difference } from '../difference.ts';
 import * as kv from '../kv.ts';
@@ -28,7 +28,7 @@ export async function planUndelete(
   const obstacle = await findObstacle(live, store, path, current);
   if (obstacle) {
     const fact = `version ${version.number} is deleted, and Vault can undelete it, but ${obstacle}`;
-    const advice = `run: ${formatUndeleteCommand(live, store, path, version.number)}`;
+    const advice = advise`run: ${bareCommand(formatUndeleteCommand(live, store, path, version.number))}`;
     return { ...item, state, refusal: new SnapshotError('refused', fact, { advice }) };
   }
 

@@ -9,7 +9,7 @@
 import type { Fields } from '../../../base/fields.ts';
 import { poll } from '../../../base/time/clock.ts';
 import { formatTime, MINUTE_MS } from '../../../base/units.ts';
-import { formatMessage, SnapshotError, toSnapshotError } from '../../../errors.ts';
+import { formatMessage, SnapshotError, toSnapshotError, advise, cli, quotedCommand, type Advice } from '../../../errors.ts';
 import type { Caveat } from '../difference.ts';
 import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';
@@ -80,10 +80,11 @@ export function describeExpired(
   return { subject: path, message: `expired at ${formatTime(time)}`, fix: adviseOnExpired(live, store) };
 }
 
-function adviseOnExpired({ program }: LiveCluster, { kind }: kv.SecretsEngine): string {
+function adviseOnExpired({ program }: LiveCluster, { kind }: kv.SecretsEngine): Advice {
   if (kind === 'policies')
     return 'if this access is still needed, write the policy again with a new expiration';
-  return `if you still need the value, run "vault-snapshotd shell --before TIME", and there "${program} kv undelete"`;
+  return advise`if you still need the value, run ${cli('shell --before TIME')}, and there
+    ${quotedCommand(`${program} kv undelete`)}`;
 }
 
 /** Whether a version can get this expiry in an engine with this `delete_version_after`. */

@@ -5,7 +5,6 @@ import {
   cli,
   ERROR_CODES,
   type ErrorCode,
-  formatAdvice,
   formatMessage,
   partsOf,
   SnapshotError,
@@ -18,9 +17,9 @@ describe('ERROR_CODES', () => {
     advice,
     exitCode,
   }) => {
-    expect(formatAdvice(advice)).toMatch(/^\S.*[^.]$/);
+    expect(String(advice)).toMatch(/^\S.*[^.]$/);
     // Alerts show the fix, and a path such as docs/config.md would not be a link there.
-    expect(formatAdvice(advice)).not.toContain('docs/');
+    expect(String(advice)).not.toContain('docs/');
     expect(exitCode).toBeGreaterThan(0);
     expect(exitCode).toBeLessThan(256);
   });
@@ -98,14 +97,23 @@ describe('the parts of an error', () => {
     expect(formatMessage(error, 'nas', 'a.snap')).toBe('full');
   });
 
-  it('can name a cluster in each command', () => {
+  it('become plain text, with quotes around a command', () => {
     expect(error.advice).toBe('free 2 GB, then run "vault-snapshotd prune"');
-    expect(formatAdvice(advice, 'shop')).toBe('free 2 GB, then run "vault-snapshotd prune --cluster shop"');
   });
 
   it('reach another process', () => {
     const received = SnapshotError.from(tryParse(FaultSchema, JSON.parse(JSON.stringify(error)))!);
     expect(received.parts).toEqual({ subject: 'nas', path: 'a.snap', fact: 'full', advice });
+  });
+
+  it('are read as version 2.3 has saved them', () => {
+    const parts = { ...error.parts, advice: ['free 2 GB, then run ', { command: 'prune' }] };
+    const saved = { code: error.code, message: error.message, advice: error.advice, parts };
+    expect(SnapshotError.from(tryParse(FaultSchema, saved)!).parts).toEqual(error.parts);
+  });
+
+  it('are saved so that version 2.3 can read them', () => {
+    expect(error.toJSON().parts?.advice).toBe('free 2 GB, then run "vault-snapshotd prune"');
   });
 
   it('are the sentences of a failure that was saved without parts', () => {

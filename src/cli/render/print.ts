@@ -9,6 +9,7 @@
 
 import { type Host, isJournal } from '../../base/host.ts';
 import { type Note, toFixFields } from '../../base/note.ts';
+import { toOneLineParts } from '../../base/text/code-blocks.ts';
 import { toOneLine, toPrintableJson } from '../../base/text/one-line.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { describeLink } from '../../base/version.ts';
@@ -60,7 +61,7 @@ export function printError({ message, parts, code, trace = [] }: SnapshotError, 
 /** Prints a progress note or a warning to stderr. If it wraps, its lines are aligned after `label`. */
 export function printNotice(text: Advice, host: Host, label = ''): void {
   const { width } = screenOf(host, host.isStderrTerminal);
-  host.err(`${wrapText(label, sanitize(text), width).join('\n')}\n`);
+  host.err(`${wrapText(label, toOneLineParts(text), width).join('\n')}\n`);
 }
 
 /** Prints a question to stderr, and leaves the cursor after it. A line break before it is kept. */
@@ -84,20 +85,14 @@ function renderFix(label: string, fix: Advice, { width, configFlag }: Screen): r
     const [program, ...words] = command.split(' ');
     return !configFlag || words.includes('--config') ? command : [program, configFlag, ...words].join(' ');
   };
-  return wrapText(label, sanitize(editOwnCommands(fix, addConfig)), width);
-}
-
-/** Applies `toOneLine` to each part of a text. */
-function sanitize(advice: Advice): Advice {
-  if (typeof advice === 'string') return toOneLine(advice);
-  return new RichText(advice.parts.map((part) => ({ ...part, text: toOneLine(part.text) })));
+  return wrapText(label, toOneLineParts(editOwnCommands(fix, addConfig)), width);
 }
 
 function renderResult({ summary = [], rows, problems }: Result, screen: Screen, now: Date): string {
   const { width, paint } = screen;
   const notes = problems.map((note) => renderNote(note, screen, now));
   const sections = [
-    summary.flatMap((line) => renderSummaryLine(sanitize(line), width)),
+    summary.flatMap((line) => renderSummaryLine(toOneLineParts(line), width)),
     renderRows(rows, width, now, (header) => paint('bold', header)),
     // Wrapped notes are paragraphs, which need an empty line between them.
     ...(width === UNLIMITED_WIDTH ? [notes.flat()] : notes),

@@ -15,6 +15,8 @@
 // 4. The columns that do not fit move to a second line of each row.
 
 import stringWidth from 'string-width';
+import { toOneLineParts } from '../../base/text/code-blocks.ts';
+import { RichText } from '../../errors.ts';
 import type { Row } from '../result.ts';
 import { EMPTY_CELL, formatCell } from './format-cell.ts';
 import { padToWidth, wrapText } from './wrap.ts';
@@ -22,6 +24,7 @@ import { padToWidth, wrapText } from './wrap.ts';
 interface Column {
   readonly label: string;
   readonly cells: readonly string[];
+  readonly values: readonly unknown[];
   readonly width: number;
 }
 
@@ -78,7 +81,7 @@ function toColumns(rows: readonly Row[], now: Date): readonly Column[] {
     if (cells.every((cell) => cell === EMPTY_CELL)) continue;
     let width = field.length;
     for (const cell of cells) width = Math.max(width, stringWidth(cell));
-    columns.push({ label: field.replaceAll('_', ' '), cells, width });
+    columns.push({ label: field.replaceAll('_', ' '), cells, values: rows.map((row) => row[field]), width });
   }
   return columns;
 }
@@ -118,7 +121,9 @@ function renderTable(
   const lines = [paintHeader(`${joinLeading(({ label }) => label)}${last.label}`.toUpperCase())];
   for (const [index, cell] of last.cells.entries()) {
     const start = joinLeading(({ cells }) => cells[index]!);
-    lines.push(...wrapText(start, cell, width).map((line) => line.trimEnd()));
+    const value = last.values[index];
+    const text = value instanceof RichText ? toOneLineParts(value) : cell;
+    lines.push(...wrapText(start, text, width).map((line) => line.trimEnd()));
     lines.push(...renderExceptions(moved, index, width));
   }
   const shared = moved.filter(({ usual }) => usual !== EMPTY_CELL);

@@ -25,6 +25,7 @@ import {
 } from './objects.ts';
 import { parseRecipients, type Recipients } from './recipients.ts';
 import { parseRetention, RETENTION_FIELDS, type RetentionPolicy } from './retention.ts';
+import { linkTo } from '../../base/version.ts';
 
 export interface Format<Value> {
   /**
@@ -115,7 +116,7 @@ function objectOf<Schema extends ObjectSchema>(schema: Schema, rule: string) {
   };
 }
 
-const REFERENCE_RULE = 'a reference such as {"file": "/path"} (docs/secrets.md)';
+const REFERENCE_RULE = `a reference such as {"file": "/path"} (${linkTo('docs/secrets.md')})`;
 
 /**
  * The format of a reference to a secret. The secret is read on each use, so that a new value takes effect

@@ -159,8 +159,8 @@ async function confirmUnsaved(
   // The suggested command has the leader's URL, because "snapshot save" fails on a standby.
   const byHand = advise`save it with
     ${quotedCommand(`${program} operator raft snapshot save -address=${toShellWord(server.address)} FILE`)}`;
-  if (confirm) print(message);
-  if (await confirm?.(`To continue, ${byHand}. Have you saved it?`)) return;
+  if (confirm) print(advise`${message}. To continue, ${byHand}`);
+  if (await confirm?.('Have you saved it?')) return;
   const advice = advise`use a destination that you can write to. Or ${byHand}, and run this in a terminal
     without --yes`;
   throw error.reworded({ message, advice });

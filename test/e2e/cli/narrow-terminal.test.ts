@@ -34,7 +34,7 @@ it('fits each command into 80 columns, and shows until when a snapshot is pinned
 
 it('prints the command and the policy of a fix on lines of their own', async () => {
   const { directory, host, show } = await createFixture();
-  const [missing] = await host.takeSnapshots(2);
+  const [, missing] = await host.takeSnapshots(3);
   await directory.delete(missing!);
   expect(await show('list')).toContainEqual(`vault-snapshotd --config ${host.config} accept missing`);
 

@@ -45,7 +45,7 @@ export const MISSING: FixCases = [
       const names = await host.takeSnapshots(3);
       await fixture.start(host);
       await directory.delete(names[1]!);
-      return { message: '1 snapshot is missing', skips: [ACCEPT_MISSING] };
+      return { message: '1 snapshot is missing' };
     },
   },
   {
@@ -56,7 +56,7 @@ export const MISSING: FixCases = [
       await host.configure(directory.settings({ retain: 1 }));
       await fixture.start(host);
       await directory.delete(names[1]!);
-      return { message: '1 snapshot is missing', skips: [ACCEPT_MISSING] };
+      return { message: '1 snapshot is missing' };
     },
   },
   {
@@ -70,7 +70,7 @@ export const MISSING: FixCases = [
       await directory.delete(onlyInDirectory, alsoInBucket);
       return {
         message: '2 snapshots are missing',
-        steps: { 'no other destination has the others': doNothing },
+        nextFix: { steps: { 'no other destination has a copy': doNothing } },
       };
     },
   },
@@ -123,7 +123,6 @@ export const MISSING: FixCases = [
       return {
         message: '2 snapshots are missing',
         steps: { [`${directory.path}: copy that directory`]: copy },
-        skips: [ACCEPT_MISSING],
       };
     },
   },
@@ -144,7 +143,6 @@ export const MISSING: FixCases = [
         steps: {
           'set "expires_after" for this destination to the age at which it does': declareExpiry,
         },
-        skips: [ACCEPT_MISSING],
       };
     },
   },
@@ -283,7 +281,11 @@ export const DRILL_RECORDS: FixCases = [
       await directory.deleteRecords(/^drill-/);
       return {
         message: '1 restore drill record is missing',
-        steps: { 'set "expires_after"': () => host.configure(directory.settings({ expires_after: '1d' })) },
+        steps: { 'find out who can write': doNothing },
+        guideSteps: {
+          '`expires_after`': () => host.configure(directory.settings({ expires_after: '1d' })),
+          'systemctl reload vault-snapshotd': () => fixture.reload(),
+        },
         skips: [ACCEPT_MISSING],
       };
     },
@@ -386,7 +388,7 @@ export const SUSPICIOUS: FixCases = [
       const moveAll = () => Promise.all(names.map((name) => moveAway(directory, name)));
       return {
         message: '2 suspicious snapshots',
-        steps: { 'if this cluster has replaced that one': moveAll },
+        steps: { 'move its snapshots': moveAll },
       };
     },
   },
@@ -499,18 +501,14 @@ export const CLONE: FixCases = [
       expect(await stagingHost.run('bootstrap', '--snapshot', original, '--keys', keys)).toMatchObject({
         code: 0,
       });
-      const cloned: string[] = [];
       for (let turn = 0; turn < 2; turn++) {
-        cloned.push(await stagingHost.takeSnapshot());
+        await stagingHost.takeSnapshot();
         await host.takeSnapshot();
       }
       await fixture.start(host);
       return {
         message: 'a clone might store snapshots here',
-        steps: {
-          'stop the clone': doNothing,
-          'delete those of the clone': () => directory.delete(...cloned),
-        },
+        steps: { 'stop the clone': doNothing },
       };
     },
   },

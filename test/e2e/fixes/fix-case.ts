@@ -4,6 +4,7 @@ import type { Problem } from '../../../src/monitoring/problems/problem.ts';
 import type { Topic } from '../../../src/monitoring/problems/topics.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
 import { itConcurrent } from '../../support/helpers/test-end.ts';
+import { readRepositoryFile } from '../../support/repository/root.ts';
 import { sharedSeaweedfs } from '../../support/servers/storage/seaweedfs.ts';
 import { startCluster, type VaultCluster } from '../../support/servers/vault/cluster.ts';
 import { type FixServers, Fixture } from './fixture.ts';
@@ -26,6 +27,10 @@ export type FixCases = readonly [FixCase, ...FixCase[]];
 export interface Incident extends Operator {
   /** A part of the alert's message. */
   readonly message: string;
+  /** How the operator follows the fix that the status shows afterwards, if the first one was only a step. */
+  readonly nextFix?: Operator;
+  /** The steps that the fix leaves to its guide. Each key is a phrase of the section that the alert links to. */
+  readonly guideSteps?: Readonly<Record<string, () => unknown>>;
   /** The topics of the alerts that are expected after the fix. Each of them has a fix of its own. */
   readonly remaining?: readonly Topic[];
 }
@@ -54,6 +59,8 @@ export async function describeFixes(
           const alert = await waitForAlert(topic, incident.message, fixture);
 
           await followFix(alert.fix, incident, fixture);
+          if (incident.nextFix) await followNextFix(topic, incident.nextFix, fixture);
+          await followGuide(alert, incident);
 
           await expectResolved(alert, incident, fixture);
         });
@@ -89,6 +96,23 @@ async function waitForAlert(topic: string, message: string, fixture: Fixture): P
     log: fixture.service.process.lines.filter((line) => !line.includes('systemd_failed')),
   };
   throw new Error(`no alert with "${message}": ${JSON.stringify(diagnostics, null, 2)}`);
+}
+
+async function followNextFix(topic: string, operator: Operator, fixture: Fixture): Promise<void> {
+  await fixture.advance(MINUTE_MS);
+  const problem = (await fixture.problems()).find((candidate) => candidate.topic === topic);
+  await followFix(problem?.fix ?? '', operator, fixture);
+}
+
+async function followGuide({ guide = '' }: Problem, { guideSteps = {} }: Incident): Promise<void> {
+  const title = guide.split('#')[1]?.replaceAll('-', ' ');
+  const sections = readRepositoryFile('docs/troubleshooting.md').split(/^## /m);
+  const section = sections.find((text) => text.toLowerCase().startsWith(`${title}\n`));
+  expect(section, guide).toBeDefined();
+  for (const [words, perform] of Object.entries(guideSteps)) {
+    expect(section).toContain(words);
+    await perform();
+  }
 }
 
 async function expectResolved(alert: Problem, incident: Incident, fixture: Fixture): Promise<void> {

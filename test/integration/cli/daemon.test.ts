@@ -128,7 +128,7 @@ it('takes snapshots at startup, on SIGUSR1 and on request, and reports its statu
     {
       destination: 'a',
       code: 'snapshot_missing',
-      fix: expect.stringContaining('accept missing --destination a'),
+      fix: 'run "vault-snapshotd copy --to a" to get 1 back',
     },
   ]);
   expect(await runJson(fixture, 'list')).toMatchObject({

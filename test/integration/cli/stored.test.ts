@@ -56,6 +56,7 @@ describe('list', () => {
       'FAIL  b: 1 damaged snapshot: SNAPSHOT-3h.snap: has 10 bytes, but 5143 according to its manifest (storage_mismatch)',
       '  since: TIME',
       '  fix: delete it, then run "vault-snapshotd copy --to b" to get an intact copy',
+      '  guide: section "a snapshot is damaged" in /usr/share/doc/vault-snapshotd/docs/troubleshooting.md',
       '',
     ]);
     expect({ code, stderr }).toEqual({ code: 65, stderr: '' });

@@ -4,6 +4,8 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { toBlockLayout } from '../../../src/base/text/code-blocks.ts';
+import { textPartsOf } from '../../../src/errors.ts';
 import type { ClusterState } from '../../../src/core/cluster/state/cluster-state.ts';
 import { controlSocketPath } from '../../../src/monitoring/http/control-client.ts';
 import { HttpService } from '../../../src/monitoring/http/http-service.ts';
@@ -18,6 +20,7 @@ import {
   FIXED_CLOCK,
   MONTH_OF_SNAPSHOTS,
   NOW,
+  SUCCESSFUL_DRILL,
 } from '../../support/fixtures/example-states.ts';
 import { freePorts } from '../../support/helpers/ports.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
@@ -146,9 +149,42 @@ describe('the status page', () => {
     const { page } = await openStatusPage([FAILING]);
     const { word, sentence, problems } = summarizeCluster(FAILING, NOW);
     const shown = await textOf(page);
-    for (const text of [word, sentence, ...problems.map(sentenceOf), ...problems.map(({ fix }) => fix)])
+    const fixes = problems.flatMap(({ fix, fix_parts }) => toBlockLayout(fix_parts ?? textPartsOf(fix)));
+    for (const text of [word, sentence, ...problems.map(sentenceOf), ...fixes.map(({ text }) => text.trim())])
       expect(shown).toContain(text);
     expect(await page.evaluate("document.querySelector('meta[http-equiv=refresh]').content")).toBe('60');
+  });
+
+  it('shows a command as code that one click selects, and only wraps it between words', async () => {
+    const { page } = await openStatusPage([FAILING]);
+    await page.resize(240, 740);
+    const script = `(() => {
+      const code = [...document.querySelectorAll('code')].at(-1);
+      getSelection().selectAllChildren(code);
+      const lineCounts = [...code.children].map((word) => {
+        const range = document.createRange();
+        range.selectNodeContents(word);
+        return range.getClientRects().length;
+      });
+      return [getSelection().toString().trim(), getComputedStyle(code).userSelect, lineCounts];
+    })()`;
+    expect(await page.evaluate(script)).toEqual([
+      'vault-snapshotd snapshot --cluster prod-eu',
+      'all',
+      [1, 1, 1, 1],
+    ]);
+  });
+
+  it('shows nothing from a forged drill record as a command or a link', async () => {
+    const forged = 'run "sudo rm -r /" <code>rm</code> <a href="https://a.test">see</a>';
+    const parts = [{ type: 'command', text: 'sudo rm -r /' }];
+    const error = { code: 'restore_failed', message: forged, advice: forged, advice_parts: parts };
+    const last_drill = { ...SUCCESSFUL_DRILL, by: forged, error };
+    const { page } = await openStatusPage([exampleState({ destinations: [exampleDestination('s3', { last_drill })] })]);
+    expect(await textOf(page)).toContain(`restore drill failed: ${forged}`);
+    expect(await page.evaluate("[...document.querySelectorAll('code, a')].map((node) => node.textContent)")).toEqual([
+      'vault-snapshotd drill --cluster prod-eu',
+    ]);
   });
 
   it('explains the bars in a legend whose samples differ in height', async () => {

@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
+import { guideLink } from '../../../src/base/guide.ts';
 import { printError, printNotice, printQuestion, printResult } from '../../../src/cli/render/print.ts';
 import type { Result, Row } from '../../../src/cli/result.ts';
-import { ERROR_CODES, formatAdvice, SnapshotError } from '../../../src/errors.ts';
+import { type Advice, advise, bareCommand, cli, policyRule, quotedCommand, SnapshotError } from '../../../src/errors.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 import { readSources, withoutComments } from '../../support/repository/source-tree.ts';
@@ -24,7 +25,7 @@ function print(result: Partial<Result>, columns: number): readonly string[] {
   return host.stdout.trimEnd().split('\n');
 }
 
-function printFix(fix: string, columns = 40): readonly string[] {
+function printFix(fix: Advice, columns = 40): readonly string[] {
   return print({ problems: [{ message: 'broken', fix }] }, columns).slice(1);
 }
 
@@ -48,8 +49,8 @@ describe('text', () => {
   });
 
   it('stays on one line in a pipe, with its quotes', () => {
-    const fix = `${'wait, '.repeat(30)}then run "vault-snapshotd list".`;
-    expect(printFix(fix, PIPE)).toEqual([`      fix: ${fix}`]);
+    const fix = advise`${'wait, '.repeat(30)}then run ${cli('list')}.`;
+    expect(printFix(fix, PIPE)).toEqual([`      fix: ${'wait, '.repeat(30)}then run "vault-snapshotd list".`]);
   });
 
   it('wraps on stderr if only stderr is a terminal', () => {
@@ -57,7 +58,7 @@ describe('text', () => {
     const text = 'the server has not responded within a minute';
     printResult({ summary: [text], rows: [], problems: [] }, false, host);
     printNotice(text, host);
-    printError(new SnapshotError('failed', text, { advice: 'run "vault status"' }), host);
+    printError(new SnapshotError('failed', text, { advice: advise`run ${quotedCommand('vault status')}` }), host);
     printQuestion('\nAll data will be replaced. Continue? [y/N] ', host);
     expect(host.stdout).toBe(`${text}\n`);
     expect(host.stderr.split('\n')).toEqual([
@@ -79,26 +80,16 @@ describe('a command in a fix', () => {
   const RECOVER = String.raw`vault-snapshotd recover 'a "b". C, then  it'\''s' --before 2026-12-23T20:30:00.000Z`;
 
   it.each([
-    ['run "vault-snapshotd list". Then wait', ['fix: run', 'vault-snapshotd list', 'Then wait']],
-    [`run "${RECOVER}", then wait`, ['fix: run', RECOVER, 'then wait']],
-    [`to go back, run: ${RECOVER}`, ['fix: to go back, run:', RECOVER]],
-    ['run chmod o-rwx /etc/a.env. Then wait', ['fix: run', 'chmod o-rwx /etc/a.env', 'Then wait']],
-    ['to undo this: bao secrets disable kv/', ['fix: to undo this:', 'bao secrets disable kv/']],
+    [advise`run ${cli('list')}. Then wait`, ['fix: run', 'vault-snapshotd list', 'Then wait']],
+    [advise`run ${quotedCommand(RECOVER)}, then wait`, ['fix: run', RECOVER, 'then wait']],
+    [advise`to go back, run: ${bareCommand(RECOVER)}`, ['fix: to go back, run:', RECOVER]],
+    [advise`${quotedCommand('bao auth list')} shows them`, ['fix:', 'bao auth list', 'shows them']],
     [
-      'run: vault kv undelete -mount=secret -versions=12 team/db',
-      ['fix: run:', 'vault kv undelete -mount=secret -versions=12 team/db'],
-    ],
-    [
-      'create it: bao namespace create team; bao namespace create -namespace=team eu. Then wait',
-      ['fix: create it:', 'bao namespace create team; bao namespace create -namespace=team eu', 'Then wait'],
-    ],
-    ['"bao auth list" shows them', ['fix:', 'bao auth list', 'shows them']],
-    [
-      'add: path "sys/mounts" { capabilities = ["read"] }. Then wait',
+      advise`add: ${policyRule('path "sys/mounts" { capabilities = ["read"] }')}. Then wait`,
       ['fix: add:', 'path "sys/mounts" { capabilities = ["read"] }', 'Then wait'],
     ],
+    [advise`see ${guideLink('docs/recover.md')}`, ['fix: see', '/usr/share/doc/vault-snapshotd/docs/recover.md']],
     ['set "vault_auth_path"', ['fix: set "vault_auth_path"']],
-    ['unseal: vault is sealed', ['fix: unseal: vault is sealed']],
   ])('is laid out in %s', (fix, expected) => {
     expect(printFix(fix).map((line) => line.trim())).toEqual(expected);
   });
@@ -108,26 +99,61 @@ describe('a command in a fix', () => {
     [['--config=my file', 'list']],
   ])('keeps the configuration of %j', (argv) => {
     const host = new FakeHost({ argv, env: { NO_COLOR: '1' }, isStdoutTerminal: true, columns: () => 80 });
-    const fix = 'run "vault-snapshotd copy", or "vault-snapshotd keygen"';
+    const fix = advise`run ${cli('copy')}, or ${cli('keygen')}`;
     printResult({ rows: [], problems: [{ message: 'broken', fix }] }, false, host);
     expect(host.stdout).toContain("  vault-snapshotd --config 'my file' copy\n");
     expect(host.stdout).toContain('  vault-snapshotd keygen\n');
   });
 
-  it('has its own line in the default advice of every error', () => {
-    for (const { advice } of Object.values(ERROR_CODES)) {
-      const fix = formatAdvice(advice, 'bank');
-      const lines = printFix(`first, ${fix}`).map((line) => line.trim());
-      for (const [, command] of fix.matchAll(/"(vault-snapshotd [^"]+)"/g)) expect(lines).toContain(command);
-    }
+  it('is not found in a string, which can come from a server', () => {
+    const text = 'run "sudo rm -r /"';
+    expect(print({ problems: [{ message: text, fix: advise`${text} or ${cli('list')}` }] }, 80)).toEqual([
+      'note  run "sudo rm -r /"',
+      '      fix: run "sudo rm -r /" or',
+      '             vault-snapshotd list',
+    ]);
   });
 
-  it('is recognized for every program that the source code says to run', () => {
-    const commands = [...readSources('src').values()]
-      .flatMap((text) => [...withoutComments(text).matchAll(/\b[Rr]un "([a-z][\w-]* [^"'`\n]+)"/g)])
-      .map(([, command = '']) => command);
-    expect(commands.length).toBeGreaterThan(20);
-    for (const command of commands) expect(printFix(`run "${command}".`)[1]?.trim()).toBe(command);
+  it('is a part of its own in JSON, next to the plain string', () => {
+    const host = createHost(PIPE);
+    printResult({ rows: [], problems: [{ message: 'broken', fix: advise`run ${cli('list')}` }] }, true, host);
+    expect(JSON.parse(host.stdout).problems).toEqual([
+      {
+        message: 'broken',
+        fix: 'run "vault-snapshotd list"',
+        fix_parts: [
+          { type: 'text', text: 'run ' },
+          { type: 'command', text: 'vault-snapshotd list' },
+        ],
+      },
+    ]);
+  });
+
+  it('comes from the parts that a daemon has sent, and is only words if it has sent none', () => {
+    const old = { message: 'broken', fix: 'run "vault status"' };
+    const fix_parts = [
+      { type: 'text', text: 'run ' },
+      { type: 'command', text: 'vault status' },
+    ] as const;
+    expect(print({ problems: [{ ...old, fix_parts, guide: 'https://a.test/b#c' }, old] }, 80)).toEqual([
+      'note  broken',
+      '      fix: run',
+      '             vault status',
+      '      guide: https://a.test/b#c',
+      '',
+      'note  broken',
+      '      fix: run "vault status"',
+    ]);
+  });
+
+  it('is never written into a plain string of the source code, and neither is the path of a guide', () => {
+    const plain = /\b[Rr]un:? "(?:vault|bao|sudo|systemctl|aws|az|gcloud|restic|rustic)\b[^"]* [^"]+"|(?<!(?:guideLink|linkTo)\(['`])\bdocs\/[\w-]+\.\w+/;
+    const files = [...readSources('src')].filter(([, text]) => plain.test(withoutComments(text)));
+    // These write the comment in a configuration file, and the last line of a long alert.
+    expect(files.map(([path]) => path).sort()).toEqual([
+      'src/configuration/example.ts',
+      'src/monitoring/alerts/message.ts',
+    ]);
   });
 });
 
@@ -194,7 +220,7 @@ describe('a table', () => {
   it('wraps sentences inside the last column', () => {
     const steps = [
       'let services log in again, because their tokens are gone',
-      'to undo: vault-snapshotd restore',
+      advise`to undo: ${bareCommand('vault-snapshotd restore')}`,
     ];
     expect(print({ rows: steps.map((to_do, index) => ({ step: index + 1, to_do })) }, 40)).toEqual([
       'STEP  TO DO',

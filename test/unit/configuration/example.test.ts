@@ -37,7 +37,7 @@ describe('exampleFor', () => {
   });
 
   it.each([
-    [{ colour: 'red' }, 'colour: unknown key: see docs/config.md'],
+    [{ colour: 'red' }, 'colour: unknown key: see /usr/share/doc/vault-snapshotd/docs/config.md'],
     [{ retain: 'lots' }, 'retain: must be a number such as 72'],
     [{ 'tls.ca_cert': '{' }, 'tls.ca_cert: must be an absolute path'],
   ])('rejects %j', (values, message) => {

@@ -45,7 +45,7 @@ google_storage: {prefix: x}
     expect(String(await writeAndLoad({ 'snapshot.yaml': text })).split('\n')).toEqual([
       'snapshot.yaml:1: addr: must be a URL such as "https://10.0.0.5:8200", without credentials, or a list of them',
       'snapshot.yaml:2: retain: must be a number such as 72, or {"last": 24, "daily": 14, "weekly": 8, "monthly": 12, "yearly": 3, "within": "30d"}',
-      'snapshot.yaml:3: token: must be a string, or a reference such as {"file": "/path"} (docs/secrets.md)',
+      'snapshot.yaml:3: token: must be a string, or a reference such as {"file": "/path"} (/usr/share/doc/vault-snapshotd/docs/secrets.md)',
       'snapshot.yaml:5: tls.ca_cert: must be an absolute path',
       expect.stringContaining('snapshot.yaml:6: vault_auth_method: must be one of approle, k8s, '),
       'snapshot.yaml:7: listen.address: must be "127.0.0.1:9217", ":9217" or "unix:/path"',
@@ -58,8 +58,8 @@ google_storage: {prefix: x}
   it.each([
     ['{"retain": 1', 'snapshot.json:1: is neither JSON nor YAML: Flow map must end with a }'],
     ['{"a": [1, 2}', 'snapshot.json:1: is neither JSON nor YAML: '],
-    ['', 'snapshot.json: must be JSON or YAML with keys and values: see docs/config.md'],
-    ['[]', 'snapshot.json: must be JSON or YAML with keys and values: see docs/config.md'],
+    ['', 'snapshot.json: must be JSON or YAML with keys and values: see /usr/share/doc/vault-snapshotd/docs/config.md'],
+    ['[]', 'snapshot.json: must be JSON or YAML with keys and values: see /usr/share/doc/vault-snapshotd/docs/config.md'],
     ['local_storage:\n  path: /srv\n    retain: 3', 'snapshot.json:3: wrong indentation'],
     ['local_storage:\n  path: /srv\n retain: 3', 'snapshot.json:3: wrong indentation'],
     ...[
@@ -155,7 +155,7 @@ google_storage: {prefix: x}
   });
 
   it.each([
-    ['an unknown key', { colour: 'red' }, 'colour: unknown key: see docs/config.md'],
+    ['an unknown key', { colour: 'red' }, 'colour: unknown key: see /usr/share/doc/vault-snapshotd/docs/config.md'],
     ['a typo', { retian: 5 }, 'retian: unknown key: did you mean "retain"?'],
     [
       'a duplicate key',

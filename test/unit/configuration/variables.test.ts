@@ -42,7 +42,7 @@ describe('the name of a variable', () => {
     ['RETIAN', 'did you mean "VAULT_SNAPSHOTD_RETAIN"?'],
     ['RETAIN_DAILY', 'did you mean "VAULT_SNAPSHOTD_RETAIN"? Write a list or an object as JSON'],
     ['S3_BUCKET', 'did you mean "VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET"?'],
-    ['SFTP_PORT', 'see docs/config.md'],
+    ['SFTP_PORT', 'see /usr/share/doc/vault-snapshotd/docs/config.md'],
   ])('gets a suggestion if it is unknown: %s', async (name, fix) => {
     expect(await loadWith({ [name]: '22' })).toMatchObject({
       ignored: [`environment, VAULT_SNAPSHOTD_${name}: unknown variable: ${fix}`],

@@ -101,7 +101,12 @@ it('does not limit the fix for several clusters to the first one', () => {
     return findAlerts(state, NOW, true).all.map((alert): Notice => ({ ...alert, kind: 'new' }));
   });
   expect(firing[0]?.fix).toBe('run "vault-snapshotd prune --cluster shop"');
-  expect(renderAlertJson({ ...ORIGIN, firing, resolved: [] })).not.toContain('shared_fix');
+  const json = renderAlertJson({ ...ORIGIN, firing, resolved: [] });
+  expect(json).not.toContain('shared_fix');
+  expect(JSON.parse(json).firing[0].fix_parts).toContainEqual({
+    type: 'command',
+    text: 'vault-snapshotd prune --cluster CLUSTER',
+  });
   expect(renderAlertText({ ...ORIGIN, firing, resolved: [] }).text).toContain(
     'fix: run "vault-snapshotd prune --cluster CLUSTER". Repeat the commands with each of the clusters as CLUSTER\n',
   );

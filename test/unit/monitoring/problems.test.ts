@@ -538,9 +538,8 @@ describe('the list of problems', () => {
       overdue_at: ago(1.5 * HOUR_MS),
     });
     const state = exampleState({ role: 'standby', destinations: [s3], ...changes });
-    const fullFix = `${fix}. If the leader has a longer "frequency", set the same on this host`;
     expect(findProblems(state, NOW)).toMatchObject([
-      { topic: 'snapshots', destination: 's3', message, fix: fullFix },
+      { topic: 'snapshots', destination: 's3', message, fix },
     ]);
   });
 
@@ -555,7 +554,7 @@ describe('the list of problems', () => {
       exampleDestination('disk', { snapshots: [exampleSnapshot(1), ...others] }),
     ];
     expect(findProblems(exampleState({ destinations }), NOW).map(({ fix }) => fix)).toEqual([
-      'run "vault-snapshotd copy --to s3 --cluster prod-eu" to get 2 back. If they were deleted on purpose, run "vault-snapshotd accept missing --destination s3 --cluster prod-eu". If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does',
+      'run "vault-snapshotd copy --to s3 --cluster prod-eu" to get 2 back',
       'delete it, then run "vault-snapshotd copy --to s3 --cluster prod-eu" to get an intact copy',
     ]);
     const fixesWithoutOtherDestinations = findProblems(
@@ -576,16 +575,18 @@ describe('the list of problems', () => {
       }),
       exampleDestination('disk', { kind: 'local' }),
     ];
-    const fix = expect.stringMatching(/^run "vault-snapshotd status --cluster prod-eu" on any other nodes, /);
-    expect(findProblems(exampleState({ destinations }), NOW)).toMatchObject([{ fix }, { fix }]);
+    expect(findProblems(exampleState({ destinations }), NOW)).toMatchObject([
+      { topic: 'missing', fix: expect.stringMatching(/^this host sees no other copy, so run /) },
+      { fix: expect.stringMatching(/^run "vault-snapshotd status --cluster prod-eu" on any other nodes, /) },
+    ]);
   });
 
-  it('says on a watcher that the daemon might have a copy, and uses the configuration of the watcher', () => {
+  it('says on a watcher that it might not see every copy, and uses the configuration of the watcher', () => {
     const missing = [exampleSnapshot(8 * HOUR_MS).name];
     const s3 = exampleDestination('s3', { kind: 'aws', missing });
     const state = exampleState({ role: 'watcher', supervisor: 'systemd', destinations: [s3] });
     expect(findProblems(state, NOW).map(({ fix }) => fix)).toEqual([
-      'if the daemon also reports this, follow its fix, because it might have a copy that the watcher cannot see. Otherwise, no other destination has a copy, so run "vault-snapshotd list --deleted --config /etc/vault.d/watch.json --cluster prod-eu" to see whether the bucket has intact older versions, and undelete those (docs/providers.md). If they were deleted on purpose, run "vault-snapshotd accept missing --cluster prod-eu". If a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does. To apply the change, run "systemctl reload vault-snapshotd-watch"',
+      'this host sees no other copy, so run "vault-snapshotd list --deleted --config /etc/vault.d/watch.json --cluster prod-eu" to see whether the bucket has intact older versions, and undelete those',
     ]);
   });
 });
@@ -594,7 +595,7 @@ it.each([
   [VAULT.id, 'find out where it comes from, then move or delete it. Retention keeps it until then'],
   [
     '2',
-    'if this cluster has replaced that one, move the suspicious snapshots and their files in manifests/ to another location. If both clusters still use this location, check "addr", give one of them its own prefix and move its snapshots there. If snapshots are then reported as missing, run "vault-snapshotd accept missing --cluster prod-eu"',
+    'check "addr", then give the other cluster its own location, and move its snapshots and their files in manifests/ there. If snapshots are then reported as missing, run "vault-snapshotd accept missing --cluster prod-eu"',
   ],
 ])('never tells you to delete snapshots from another cluster: %s', (cluster_id = '', expected) => {
   const manifest = { ...takenBy('b').manifest, cluster_id };

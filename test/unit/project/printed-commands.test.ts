@@ -15,7 +15,6 @@ const FILES_WITHOUT_FIXES = [
   'src/cli/commands/init.ts',
   'src/cli/files/role-script.ts',
   'src/cli/program.ts',
-  'src/cli/render/wrap.ts',
   'src/monitoring/page/page.ts',
   'src/recovery/sandbox/isolation.ts',
   'src/recovery/sandbox/server-directory.ts',

@@ -1,6 +1,7 @@
 // Tests on a real server that the client finds out when its credentials will stop working. Only the client's
 // clock is moved, so a credential "expires" for the client while the server still accepts it.
 
+import { advise, policyRule } from '../../../../src/errors.ts';
 import { randomUUID } from 'node:crypto';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -250,7 +251,8 @@ describe('a secret ID that the token cannot look up', () => {
     expect((await checkVault(client, {}, NEVER_ABORTED)).at(-1)).toEqual({
       check: 'secret_id',
       result: 'note',
-      detail: `no warning before it expires. Add this to the policy: path "${role.path}/lookup" { capabilities = ["update"] }`,
+      detail: advise`no warning before it expires. Add this to the policy:
+        ${policyRule(`path "${role.path}/lookup" { capabilities = ["update"] }`)}`,
     });
   });
 });

@@ -179,7 +179,7 @@ const MEANINGS = {
   },
   no_identity: {
     exitCode: 77,
-    advice: 'set "identity" in the configuration to the file with the secret key',
+    advice: 'set "identity" in the recovery configuration to the file with the secret key',
   },
 
   restore_failed: {

@@ -67,7 +67,7 @@ function refuseRecovery(command: ParsedCommand): void {
   const feature = findRecoveryFeature(command);
   if (feature === undefined) return;
   throw new SnapshotError('usage', `"${feature}" needs the full build`, {
-    advice: 'run it with a binary that was built without the flag --without-recovery',
+    advice: 'run it on a host with the full build, because this one leaves out recoveries',
   });
 }
 

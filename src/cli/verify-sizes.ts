@@ -76,7 +76,7 @@ export function showSizes(result: Result, { json }: Flags): Result {
 
 function explainNoSizes(snapshots: readonly Row[]): readonly Note[] {
   if (!snapshots.some(({ result }) => String(result).includes('encrypted'))) return [];
-  const fix = 'set "identity" in the configuration to the file with the secret key';
+  const fix = 'set "identity" in the recovery configuration to the file with the secret key';
   return [{ code: 'no_identity', message: '--sizes: cannot read the records of an encrypted snapshot', fix }];
 }
 

@@ -246,8 +246,7 @@ const MEANINGS = {
   no_daemon: {
     exitCode: 69,
     isRetryable: true,
-    advice:
-      advise`start the daemon, for example with ${quotedCommand('systemctl start vault-snapshotd')}.
+    advice: advise`start the daemon, for example with ${quotedCommand('systemctl start vault-snapshotd')}.
         If it is running, pass its --config file and run this command as root or as the daemon's user`,
   },
   standby: { exitCode: 5, advice: 'run this command on the leader' },
@@ -436,7 +435,7 @@ export class SnapshotError extends Error {
     return typeof status === 'number' ? status : undefined;
   }
 
-  toJSON(): Fault {
+  toJSON(): SavedFault {
     return toFault(this);
   }
 }
@@ -485,7 +484,10 @@ export interface Fault {
   readonly trace?: StackTrace | undefined;
 }
 
-export function toFault(fault: Fault): Fault & { readonly parts?: { readonly advice: string } } {
+/** A fault as this version writes it. */
+type SavedFault = Fault & { readonly parts?: { readonly advice: string } };
+
+export function toFault(fault: Fault): SavedFault {
   const { code, message, advice, trace } = fault;
   const { advice: richAdvice, ...parts } = partsOf(fault);
   return {

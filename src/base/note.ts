@@ -1,4 +1,12 @@
-import { type Advice, type TextPart, type ErrorCode, type Fault, formatMessage, partsOf, type StackTrace } from '../errors.ts';
+import {
+  type Advice,
+  type ErrorCode,
+  type Fault,
+  formatMessage,
+  partsOf,
+  type StackTrace,
+  type TextPart,
+} from '../errors.ts';
 
 /**
  * An error or a warning that does not end a command. The command prints it with its result. The field names

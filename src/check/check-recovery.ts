@@ -3,14 +3,14 @@
 // a drill tests it.
 
 import { bestEffort } from '../base/async/timeout.ts';
+import { guideLink } from '../base/guide.ts';
 import type { Note } from '../base/note.ts';
 import type { ListedDestination } from '../core/cluster/space/measure-space.ts';
 import type { ClusterFacts } from '../core/snapshot/manifest.ts';
 import type { ManifestSummary } from '../core/snapshot/stored-snapshot.ts';
 import { getSealStatus } from '../core/vault/cluster-facts.ts';
 import { connectLeader } from '../core/vault/leader.ts';
-import { SnapshotError, advise, cli, quotedCommand } from '../errors.ts';
-import { guideLink } from '../base/guide.ts';
+import { advise, cli, quotedCommand, SnapshotError } from '../errors.ts';
 
 export const CREATE_RECOVERY_KEYS_COMMAND = 'bao operator rotate-keys -init -target=recovery';
 
@@ -30,8 +30,7 @@ export async function warnIfNoRecoveryKeys(
 
   const message =
     'the cluster has no recovery keys, so "recover" and "emergency-kit" cannot open its snapshots';
-  const fix =
-    advise`run ${quotedCommand(CREATE_RECOVERY_KEYS_COMMAND)} as an administrator, and keep the keys
+  const fix = advise`run ${quotedCommand(CREATE_RECOVERY_KEYS_COMMAND)} as an administrator, and keep the keys
       (${guideLink('docs/openbao.md#self-initialization')})`;
   return [{ message, fix }];
 }
@@ -43,8 +42,11 @@ export function warnOfLegacyKeys(listed: readonly ListedDestination[]): readonly
   const message =
     'the latest snapshot has unseal keys from before Vault 1.3, so "drill" and "shell" cannot open it';
   return [
-    { message, fix: advise`replace the keys with ${quotedCommand('vault operator rekey')}, then run
-      ${cli('snapshot')}` },
+    {
+      message,
+      fix: advise`replace the keys with ${quotedCommand('vault operator rekey')}, then run
+      ${cli('snapshot')}`,
+    },
   ];
 }
 

@@ -26,7 +26,7 @@ import { getSealStatus } from '../core/vault/cluster-facts.ts';
 import { SNAPSHOT_API_PATH } from '../core/vault/errors.ts';
 import type { RunCommand } from '../core/vault/http/server.ts';
 import type { Vault } from '../core/vault/vault.ts';
-import { hasCode, SnapshotError, toExpectedError, advise, policyRule, type Advice } from '../errors.ts';
+import { type Advice, advise, hasCode, policyRule, SnapshotError, toExpectedError } from '../errors.ts';
 
 export interface CheckResult {
   readonly check: string;
@@ -178,8 +178,12 @@ function toCheckResult(credential: CredentialState, now: Date): CheckResult {
   }
   const limit = status === 'accepted' ? 'tested by a daily login, but no warning' : 'no warning';
   const policy = policyRule(`path "${lookup_path}" { capabilities = ["update"] }`);
-  return { check, result: 'note', detail: advise`${limit} before it expires. Add this to the policy:
-    ${policy}` };
+  return {
+    check,
+    result: 'note',
+    detail: advise`${limit} before it expires. Add this to the policy:
+    ${policy}`,
+  };
 }
 
 /**
@@ -193,7 +197,7 @@ async function checkCanary({ ask, run }: VaultAccess, canary: CanaryPath): Promi
     const canWrite = granted.includes('create') && granted.includes('update');
     if (canWrite && granted.includes('read')) continue;
     throw new SnapshotError('refused', `cannot ${canWrite ? 'read' : 'write'} ${apiPath}`, {
-      advice: `add this to the token's policy: ${formatCanaryPolicy(canary, path)}`,
+      advice: advise`add this to the token's policy: ${formatCanaryPolicy(canary, path)}`,
     });
   }
 

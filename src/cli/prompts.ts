@@ -1,7 +1,7 @@
 // Asks the operator questions. They go to stderr, because stdout has the result.
 
 import type { Host } from '../base/host.ts';
-import { SnapshotError, type Advice } from '../errors.ts';
+import { type Advice, SnapshotError } from '../errors.ts';
 import type { CommandContext } from './context.ts';
 import { printQuestion } from './render/print.ts';
 

@@ -9,6 +9,7 @@ import { processesOf } from '../core/snapshot/leftover.ts';
 import { SpoolDirectory } from '../core/snapshot/spool.ts';
 import type { DriverDefinition } from '../core/storage/contract.ts';
 import { lazily } from '../core/storage/storage.ts';
+import { advise } from '../errors.ts';
 import { openDestinations } from '../open-cluster.ts';
 import type { SelectionContext } from '../selection/context.ts';
 import { selectNamed } from './clusters/clusters.ts';
@@ -17,7 +18,6 @@ import { listDaemonDirectories } from './daemon-client/ask-daemon.ts';
 import { formatCommandFor } from './format-command.ts';
 import { confirm } from './prompts.ts';
 import { printNotice } from './render/print.ts';
-import { advise } from '../errors.ts';
 
 /** Opens the destinations, or only the one in `--destination`, and closes them when `work` has finished. */
 export async function withSelection<Result>(

@@ -2,6 +2,7 @@
 // docs/config.md and the JSON Schema for editors from the same key definitions.
 
 import { parse } from 'yaml';
+import { linkTo } from '../base/version.ts';
 import { SnapshotError, tryOrUndefined } from '../errors.ts';
 import { formatOf } from './keys/formats.ts';
 import {
@@ -13,7 +14,6 @@ import {
 } from './keys/key-definition.ts';
 import { COMMON_DESTINATION_KEYS, GENERAL_KEYS } from './keys/keys.ts';
 import { isValidValue } from './parse/parse-block.ts';
-import { linkTo } from '../base/version.ts';
 
 const HEADER = `# Replace all values in <…>, then run "vault-snapshotd check". For all keys, see docs/config.md.
 
@@ -54,7 +54,8 @@ export function generateExample(
  * Parses a value from the command line like YAML, so that "72" becomes a number if the key needs a number.
  */
 function parseValue(key: string, text: string, definition: KeyDefinition | undefined): unknown {
-  if (definition === undefined) throw new SnapshotError('usage', `${key}: unknown key: see ${linkTo('docs/config.md')}`);
+  if (definition === undefined)
+    throw new SnapshotError('usage', `${key}: unknown key: see ${linkTo('docs/config.md')}`);
   const value = [tryOrUndefined(() => parse(text)), text].find(
     (candidate) => candidate !== undefined && isValidValue(definition, candidate),
   );

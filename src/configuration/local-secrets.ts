@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { unlessFileSystemHangs } from '../base/file-system.ts';
 import { type Environment, Secret, type SecretSource } from '../base/secret.ts';
 import { readRegularFile } from '../base/users/trusted-file.ts';
-import { reasonOf, SnapshotError, type Advice } from '../errors.ts';
+import { type Advice, reasonOf, SnapshotError } from '../errors.ts';
 
 const MAX_SECRET_BYTES = 65_536;
 

@@ -5,7 +5,7 @@ import { toShellWord, toSingleCommand } from '../base/text/shell-word.ts';
 import { findGroupName, findUserName, hasPrivateGroup } from '../base/users/accounts.ts';
 import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from '../base/users/path-owner.ts';
 import { UntrustedFile } from '../base/users/trusted-file.ts';
-import { SnapshotError, advise, bareCommand, type Advice } from '../errors.ts';
+import { type Advice, advise, bareCommand, SnapshotError } from '../errors.ts';
 import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY } from './service.ts';
 
 export interface Distrust {

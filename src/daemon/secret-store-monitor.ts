@@ -9,7 +9,7 @@ import { MINUTE_MS } from '../base/units.ts';
 import type { ClusterConfiguration } from '../configuration/load.ts';
 import type { SecretFailure } from '../configuration/stores/cached-secret.ts';
 import { type Failure, toFailure } from '../core/cluster/state/cluster-state.ts';
-import { type Fault, advise } from '../errors.ts';
+import { advise, type Fault } from '../errors.ts';
 
 const REFRESH_INTERVAL_MS = 5 * MINUTE_MS;
 const RETRY_INTERVAL_MS = MINUTE_MS;

@@ -4,14 +4,13 @@
 // Only later snapshots contain those keys. But an emergency kit contains the cluster's root key, which stays the
 // same. So a kit that is made from a later snapshot opens the earlier ones, too.
 
+import { guideLink } from '../base/guide.ts';
 import { CREATE_RECOVERY_KEYS_COMMAND } from '../check/check-recovery.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../core/snapshot/archive/archive-contents.ts';
-import { SnapshotError, advise, cli, quotedCommand } from '../errors.ts';
+import { advise, cli, quotedCommand, SnapshotError } from '../errors.ts';
 import type { Recovery, SealedSnapshot } from './recovery.ts';
-import { guideLink } from '../base/guide.ts';
 
-const NO_RECOVERY_KEYS_ADVICE =
-  advise`if it still has none, create them with
+const NO_RECOVERY_KEYS_ADVICE = advise`if it still has none, create them with
     ${quotedCommand(CREATE_RECOVERY_KEYS_COMMAND)}. Then run ${cli('snapshot')}, and run this again with those keys. To
     select an earlier snapshot, also add an emergency kit
     (${guideLink('docs/openbao.md#self-initialization')})`;

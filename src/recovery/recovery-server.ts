@@ -16,7 +16,18 @@ import { hasCondition } from '../core/vault/errors.ts';
 import { RateLimitRetrier } from '../core/vault/http/rate-limit.ts';
 import type { Call, Command, Server } from '../core/vault/http/server.ts';
 import { readSnapshot, type SnapshotRequest } from '../core/vault/snapshot.ts';
-import { type ErrorCode, hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError, advise, cli, quotedCommand, type Advice } from '../errors.ts';
+import {
+  type Advice,
+  advise,
+  cli,
+  type ErrorCode,
+  hasCode,
+  ignoreCodes,
+  ignoreFailure,
+  quotedCommand,
+  SnapshotError,
+  toExpectedError,
+} from '../errors.ts';
 import type { Snapshot } from '../selection/read-snapshot.ts';
 import * as recoveryApi from './recovery-api.ts';
 import { replaceRecords } from './sandbox/replace-records.ts';

@@ -18,7 +18,7 @@
 
 import { formatTime } from '../base/units.ts';
 import type { Spool } from '../core/snapshot/spool.ts';
-import { hasCode, SnapshotError, advise, cli } from '../errors.ts';
+import { advise, cli, hasCode, SnapshotError } from '../errors.ts';
 import type { Candidate } from './candidates.ts';
 import { confirmNotFromClone } from './clone-check.ts';
 import { confirmOrThrow, type SelectionContext } from './context.ts';

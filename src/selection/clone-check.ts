@@ -14,7 +14,7 @@ import {
 import { timeOfFile } from '../core/snapshot/name.ts';
 import * as api from '../core/vault/api.ts';
 import { getSealStatus } from '../core/vault/cluster-facts.ts';
-import { SnapshotError, type Advice } from '../errors.ts';
+import { type Advice, SnapshotError } from '../errors.ts';
 import { confirmOrThrow, type SelectionContext } from './context.ts';
 import type { Snapshot } from './read-snapshot.ts';
 import type { ListedSnapshot, Timeline } from './timeline.ts';

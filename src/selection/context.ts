@@ -6,7 +6,7 @@ import type { SavedMemories } from '../core/cluster/state/saved-memories.ts';
 import type { SpoolDirectory } from '../core/snapshot/spool.ts';
 import type { DriverDefinition } from '../core/storage/contract.ts';
 import type { Server, VaultRequest } from '../core/vault/http/server.ts';
-import type { SnapshotError, Advice } from '../errors.ts';
+import type { Advice, SnapshotError } from '../errors.ts';
 
 /** What a command needs to select, download and verify a snapshot. `withSelection` in `cli/selection.ts` builds it. */
 export interface SelectionContext {

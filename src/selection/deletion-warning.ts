@@ -6,7 +6,7 @@ import { describeMassDeletions, type MassDeletion } from '../core/catalog/mass-d
 import { listSnapshots } from '../core/catalog/read/listing.ts';
 import { readCatalog } from '../core/catalog/read/read-catalog.ts';
 import type { SnapshotFolder } from '../core/storage/snapshots/folder.ts';
-import { ignoreFailure, type Advice } from '../errors.ts';
+import { type Advice, ignoreFailure } from '../errors.ts';
 import type { SnapshotSelector } from './candidates.ts';
 import type { Snapshot } from './read-snapshot.ts';
 

@@ -12,7 +12,7 @@ import { type Destination, hasCatalog } from '../core/cluster/cluster.ts';
 import type { SavedMemory } from '../core/cluster/state/saved-memories.ts';
 import { snapshotNameOf, takenAt, timeOfFile } from '../core/snapshot/name.ts';
 import { MAX_CLOCK_SKEW_MS } from '../core/snapshot/stored-snapshot.ts';
-import { formatMessage, SnapshotError, toExpectedError, advise, cli, type Advice } from '../errors.ts';
+import { type Advice, advise, cli, formatMessage, SnapshotError, toExpectedError } from '../errors.ts';
 import type { SelectionContext } from './context.ts';
 import type { GapKind, TimelineGap } from './decide.ts';
 

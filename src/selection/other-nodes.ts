@@ -10,7 +10,7 @@ import { formatDuration, formatTime } from '../base/units.ts';
 import { graceMs } from '../core/cluster/due.ts';
 import { connect } from '../core/vault/http/server.ts';
 import { findRole, thisHost } from '../core/vault/leader.ts';
-import { SnapshotError, advise, cli } from '../errors.ts';
+import { advise, cli, SnapshotError } from '../errors.ts';
 import type { SelectionContext } from './context.ts';
 import { mightHideData, type TimelineGap } from './decide.ts';
 import type { Snapshot } from './read-snapshot.ts';

@@ -1,7 +1,7 @@
 import { formatCount, formatTime } from '../base/units.ts';
 import type { Manifest } from '../core/snapshot/manifest.ts';
 import { isDamage } from '../core/storage/snapshots/markers.ts';
-import { hasCode, SnapshotError, toExpectedError, advise, bareCommand, type Advice } from '../errors.ts';
+import { type Advice, advise, bareCommand, hasCode, SnapshotError, toExpectedError } from '../errors.ts';
 import { type Candidate, isUnsigned, type SnapshotSelector } from './candidates.ts';
 import type { SelectionContext } from './context.ts';
 import { decide, mightHideData, type Purpose, type TimelineGap } from './decide.ts';

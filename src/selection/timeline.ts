@@ -13,7 +13,7 @@ import {
   MAX_CLOCK_SKEW_MS,
   type StoredSnapshot,
 } from '../core/snapshot/stored-snapshot.ts';
-import { type ErrorCode, SnapshotError, advise, cli, type Advice } from '../errors.ts';
+import { type Advice, advise, cli, type ErrorCode, SnapshotError } from '../errors.ts';
 import { type Candidate, isUnsigned, toCandidate } from './candidates.ts';
 import type { GapKind, TimelineGap } from './decide.ts';
 
@@ -69,8 +69,7 @@ interface TimelineContext {
   readonly clusterId: string | undefined;
 }
 
-const COPY_ADVICE =
-  advise`look for another copy. For a bucket with versioning, run
+const COPY_ADVICE = advise`look for another copy. For a bucket with versioning, run
     ${cli('list --deleted')}`;
 
 /** Returns an entry for each copy that this destination has, or should have. */
@@ -108,7 +107,8 @@ export function describeCopies(
   });
 
   for (const name of missing) {
-    const advice = adviceByName?.has(name) ? advise`${COPY_ADVICE}. ${adviceByName.get(name)}` : COPY_ADVICE;
+    const further = adviceByName?.get(name);
+    const advice = further === undefined ? COPY_ADVICE : advise`${COPY_ADVICE}. ${further}`;
     const error = new SnapshotError('not_found', 'is missing', { subject, path: name, advice });
     entries.push({ takenAt: takenAt(name)!, candidates: [], gaps: [{ kind: 'missing', error }] });
   }
@@ -138,12 +138,7 @@ function explainUnusable(
     : "check this host's permissions and trusted keys, and who can write to the destination";
 
   if (isFromOtherCluster(snapshot, clusterId))
-    return toGap(
-      'other cluster',
-      'suspicious',
-      `${why}`,
-      advise`check "cluster.id", or run ${cli('list')}`,
-    );
+    return toGap('other cluster', 'suspicious', `${why}`, advise`check "cluster.id", or run ${cli('list')}`);
   if (isInFuture(snapshot, now))
     return toGap('untrusted', 'suspicious', 'is dated in the future', "check this host's clock");
   // The daemon stores the manifest after the snapshot, so a very new snapshot might not have a manifest yet.

@@ -6,11 +6,11 @@
 
 import { lstat, mkdir, mkdtemp, readdir, stat } from 'node:fs/promises';
 import { basename, join } from 'node:path';
+import { advise } from '../../errors.ts';
 import { ignoreMissing, isFileSystemError, STICKY_BIT } from '../file-system.ts';
+import { guideLink } from '../guide.ts';
 import type { Note } from '../note.ts';
 import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from './path-owner.ts';
-import { advise } from '../../errors.ts';
-import { guideLink } from '../guide.ts';
 
 export const FALLBACK_PARENT = '/var/tmp';
 const PREFIX = 'vault-snapshotd-fallback-';
@@ -65,8 +65,7 @@ export async function isLostFallbackDirectory(path: string, uid: number): Promis
 export function warnIfFallbackDirectory(path: string): readonly Note[] {
   if (!isFallbackDirectory(path)) return [];
   const message = `${path}: the state directory is temporary: if it is cleaned up, alerts might repeat or never resolve`;
-  const fix =
-    advise`add StateDirectory=vault-snapshotd and StateDirectoryMode=0700 to the systemd unit,
+  const fix = advise`add StateDirectory=vault-snapshotd and StateDirectoryMode=0700 to the systemd unit,
       or set "spool_path". Then restart the daemon (${guideLink('docs/moving-over.md#keep-the-old-unit')})`;
   return [{ message, fix }];
 }

@@ -1,4 +1,4 @@
-import { SnapshotError, type Advice } from '../../errors.ts';
+import { type Advice, SnapshotError } from '../../errors.ts';
 
 /** One line in the output of `check` about a destination. */
 export interface ProofLine {

@@ -1,6 +1,7 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { isFileSystemError } from '../../base/file-system.ts';
+import { guideLink } from '../../base/guide.ts';
 import type { Host } from '../../base/host.ts';
 import { type TrustedUsers, trustedUsersOf } from '../../base/users/trusted-file.ts';
 import type { ConfigurationWarning } from '../../configuration/diagnostics.ts';
@@ -15,7 +16,7 @@ import { envFileOf } from '../../configuration/parse/layers.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import type { DriverDefinition } from '../../core/storage/contract.ts';
 import { DRIVERS } from '../../drivers/drivers.ts';
-import { SnapshotError, advise } from '../../errors.ts';
+import { advise, SnapshotError } from '../../errors.ts';
 import {
   CONFIG_PATH,
   type CommandContext,
@@ -25,7 +26,6 @@ import {
 } from '../context.ts';
 import { handlesKeys } from '../program.ts';
 import { readInheritedDistrust } from '../root/inherited-distrust.ts';
-import { guideLink } from '../../base/guide.ts';
 
 /**
  * Returns the path of the configuration file: the JSON file, or the YAML file if only that exists. Without
@@ -121,8 +121,7 @@ function withMissingFileAdvice(error: unknown, flags: Flags): unknown {
     });
   if (!isRecovery) return error;
   return error.reworded({
-    advice:
-      advise`write Vault's URL and the destination to ${RECOVERY_CONFIG_PATH}, or set the path with
+    advice: advise`write Vault's URL and the destination to ${RECOVERY_CONFIG_PATH}, or set the path with
         --config FILE (${guideLink('docs/recover.md#where-to-run-the-commands')})`,
   });
 }
@@ -144,7 +143,8 @@ function isPrivateDirectoryClosed(): boolean {
 function withAccessAdvice(error: unknown, host: Host): unknown {
   if (!(error instanceof SnapshotError && isFileSystemError(error.cause, 'EACCES'))) return error;
   const distrust = readInheritedDistrust(host);
-  if (distrust) return error.reworded({ advice: advise`root does not trust ${distrust.path}: ${distrust.fix}` });
+  if (distrust)
+    return error.reworded({ advice: advise`root does not trust ${distrust.path}: ${distrust.fix}` });
   const isService = host.userName === 'vault-snapshotd' || host.env.INVOCATION_ID !== undefined;
   if (host.isRoot || isService) return error;
   return error.reworded({

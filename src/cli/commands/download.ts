@@ -3,7 +3,7 @@ import { writeHostLog } from '../../base/host-log.ts';
 import type { Note } from '../../base/note.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { takenAt } from '../../core/snapshot/name.ts';
-import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
+import { advise, quotedCommand, SnapshotError } from '../../errors.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import { findDeletionWarning } from '../../selection/deletion-warning.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
@@ -32,7 +32,9 @@ export async function run(context: CommandContext): Promise<Result> {
       await progress.track(`writing ${file}`, (onProgress) =>
         output.write(snapshot.read(stop), (bytes) => onProgress(bytes, snapshot.summary.bytes)),
       );
-      const notes = warning ? [{ ...warning, fix: advise`${warning.fix}. Save it under another file name` }] : [];
+      const notes = warning
+        ? [{ ...warning, fix: advise`${warning.fix}. Save it under another file name` }]
+        : [];
       return withCluster(loaded.key, describeDownload(file, snapshot, notes));
     }),
   );
@@ -64,8 +66,10 @@ function describeDownload(file: string, snapshot: Snapshot, problems: readonly N
     sha256: summary.sha256,
   };
   return {
-    summary: [advise`Saved a verified snapshot. To replace all data in the cluster with it, run
-      ${quotedCommand(command)}`],
+    summary: [
+      advise`Saved a verified snapshot. To replace all data in the cluster with it, run
+      ${quotedCommand(command)}`,
+    ],
     rows: [row],
     problems,
   };

@@ -30,7 +30,9 @@ function noteLogOnly(clusters: DaemonStatus['clusters']): readonly Advice[] {
 function summarize({ now }: DaemonStatus, clusters: DaemonStatus['clusters']): readonly Advice[] {
   const [only, another] = clusters;
   if (!only || another) {
-    const notes = clusters.flatMap((status) => notesOf(status).map((note) => advise`${status.cluster}: ${note}`));
+    const notes = clusters.flatMap((status) =>
+      notesOf(status).map((note) => advise`${status.cluster}: ${note}`),
+    );
     return [summarizeFleet(clusters), ...notes];
   }
 
@@ -49,7 +51,10 @@ function summarize({ now }: DaemonStatus, clusters: DaemonStatus['clusters']): r
   // Show when the daemon last checked, so that an operator who has just fixed a problem can tell whether this
   // status is from before the fix. Before the daemon's first check, `checkedAt` is the Unix epoch.
   const checked = Date.parse(checkedAt) === 0 ? '' : ` (checked ${ageSince(checkedAt)} ago)`;
-  const lines: Advice[] = [`${cluster}: ${word.toLowerCase()}: ${sentence}`, `${node}: ${role}: ${reason}${checked}`];
+  const lines: Advice[] = [
+    `${cluster}: ${word.toLowerCase()}: ${sentence}`,
+    `${node}: ${role}: ${reason}${checked}`,
+  ];
   if (drill?.succeeded_at) {
     const took = drill.success_seconds === null ? '' : `, took ${drill.success_seconds} s`;
     const size = drill.success_bytes === null ? '' : ` for ${formatBytes(drill.success_bytes)}`;

@@ -13,7 +13,7 @@ import { findFallbackDirectory } from '../../base/users/fallback-directory.ts';
 import { findOldUnitDirectory } from '../../configuration/service.ts';
 import { listStateDirectories, listUsableStateDirectories } from '../../configuration/state-directory.ts';
 import type { ManualSnapshot } from '../../core/snapshot/manifest.ts';
-import { ignoreCodes, SnapshotError, toExpectedError, advise, cli, quotedCommand } from '../../errors.ts';
+import { advise, cli, ignoreCodes, quotedCommand, SnapshotError, toExpectedError } from '../../errors.ts';
 import { controlSocketPath, sendControlRequest } from '../../monitoring/http/control-client.ts';
 import { findConfig, findConfiguredSpoolPath } from '../clusters/load-configuration.ts';
 import { CONFIG_PATH, type CommandContext } from '../context.ts';
@@ -147,8 +147,7 @@ export function noDaemonError({ env }: Host): SnapshotError {
   if (!env.KUBERNETES_SERVICE_HOST)
     return new SnapshotError('no_daemon', 'no daemon is running on this host');
   return new SnapshotError('no_daemon', 'no daemon is running in this container', {
-    advice:
-      advise`if a CronJob takes the snapshots, run ${cli('list')} to see them and their problems.
+    advice: advise`if a CronJob takes the snapshots, run ${cli('list')} to see them and their problems.
         Otherwise, run this in the container of the daemon, with ${quotedCommand('kubectl exec')}`,
   });
 }

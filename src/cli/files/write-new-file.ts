@@ -1,5 +1,5 @@
 import { writeFile } from 'node:fs/promises';
-import { reasonOf, SnapshotError, type Advice } from '../../errors.ts';
+import { type Advice, reasonOf, SnapshotError } from '../../errors.ts';
 
 /** Creates a file that only its owner can read. Never overwrites an existing file. */
 export async function writeNewFile(path: string, text: string): Promise<void> {

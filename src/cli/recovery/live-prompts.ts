@@ -6,7 +6,7 @@ import { ignoreMissing } from '../../base/file-system.ts';
 import type { Host } from '../../base/host.ts';
 import { Secret } from '../../base/secret.ts';
 import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
-import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
+import { advise, quotedCommand, SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { CommandContext } from '../context.ts';
 import { askOperator, withHiddenInput } from '../prompts.ts';

@@ -13,7 +13,15 @@ import { toOneLineParts } from '../../base/text/code-blocks.ts';
 import { toOneLine, toPrintableJson } from '../../base/text/one-line.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { describeLink } from '../../base/version.ts';
-import { type Advice, ERROR_CODES, editOwnCommands, RichText, type SnapshotError, textPartsOf, withParts } from '../../errors.ts';
+import {
+  type Advice,
+  ERROR_CODES,
+  editOwnCommands,
+  RichText,
+  type SnapshotError,
+  textPartsOf,
+  withParts,
+} from '../../errors.ts';
 import { exitCodeOf, type Result } from '../result.ts';
 import { describeAge, formatCell } from './format-cell.ts';
 import { renderRows } from './table.ts';
@@ -30,7 +38,10 @@ interface Screen {
 /** Prints the result of a command to stdout. */
 export function printResult({ otherProblems = [], ...result }: Result, isJson: boolean, host: Host): void {
   if (isJson) {
-    const problems = [...result.problems, ...otherProblems].map((note) => ({ ...note, ...toFixFields(note.fix) }));
+    const problems = [...result.problems, ...otherProblems].map((note) => ({
+      ...note,
+      ...toFixFields(note.fix),
+    }));
     host.out(`${toPrintableJson(JSON.stringify({ ...result, problems, exit_code: exitCodeOf(result) }))}\n`);
     return;
   }
@@ -106,7 +117,11 @@ function renderSummaryLine(line: Advice, width: number): readonly string[] {
   const [first, ...others] = textPartsOf(line);
   const [number] = /^\d+\. /.exec(first?.text ?? '') ?? [];
   if (!first || !number) return wrapText('', line, width);
-  return wrapText(number, new RichText([{ ...first, text: first.text.slice(number.length) }, ...others]), width);
+  return wrapText(
+    number,
+    new RichText([{ ...first, text: first.text.slice(number.length) }, ...others]),
+    width,
+  );
 }
 
 function renderNote(note: Note, screen: Screen, now: Date): readonly string[] {

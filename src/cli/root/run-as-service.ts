@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import type { Host } from '../../base/host.ts';
 import { selectSettingVariables } from '../../configuration/keys/variables.ts';
 import { buildServiceCommand, findServiceName } from '../../configuration/service.ts';
-import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
+import { advise, quotedCommand, SnapshotError } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { ParsedCommand } from '../context.ts';
 
@@ -52,8 +52,7 @@ export async function runAsService(
   if (code === null || code < FIRST_SYSTEMD_EXIT_CODE) return code ?? 1;
   const service = await findServiceName();
   throw new SnapshotError('config_invalid', `${service} cannot start (exit code ${code})`, {
-    advice:
-      advise`a user, path or credential in the unit might not exist, or it cannot run
+    advice: advise`a user, path or credential in the unit might not exist, or it cannot run
         ${host.command[0]!}: see ${quotedCommand(`systemctl cat ${service}`)} and the journal`,
   });
 }

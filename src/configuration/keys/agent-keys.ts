@@ -4,8 +4,8 @@
 // translations for each kind of destination are in `drivers/`.
 
 import type { Fields } from '../../base/fields.ts';
-import type { AgentKeys } from './key-definition.ts';
 import { linkTo } from '../../base/version.ts';
+import type { AgentKeys } from './key-definition.ts';
 
 function isAppRole({ vault_auth_method: method, role_id }: Fields): boolean {
   return Boolean(role_id) && (!method || method === 'approle');

@@ -7,6 +7,7 @@ import * as v from 'valibot';
 import { isRecord } from '../../base/fields.ts';
 import { type KeyPrefix, keyPrefix } from '../../base/object-key.ts';
 import type { SecretSource } from '../../base/secret.ts';
+import { linkTo } from '../../base/version.ts';
 import { tryOrUndefined } from '../../errors.ts';
 import { type OpenSecret, parseReference } from '../secret-reference.ts';
 import { parseDuration } from './duration.ts';
@@ -25,7 +26,6 @@ import {
 } from './objects.ts';
 import { parseRecipients, type Recipients } from './recipients.ts';
 import { parseRetention, RETENTION_FIELDS, type RetentionPolicy } from './retention.ts';
-import { linkTo } from '../../base/version.ts';
 
 export interface Format<Value> {
   /**

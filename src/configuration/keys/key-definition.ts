@@ -4,9 +4,9 @@
 
 import type { InferOutput } from 'valibot';
 import type { Fields } from '../../base/fields.ts';
+import type { Advice } from '../../errors.ts';
 import type { FormatDefinition, FormatName, ValueOf } from './formats.ts';
 import type { ObjectSchema } from './objects.ts';
-import type { Advice } from '../../errors.ts';
 
 export interface KeyDefinition<Format extends FormatDefinition = FormatDefinition, Default = unknown> {
   readonly format: Format;

@@ -2,7 +2,7 @@ import { bech32 } from '@scure/base';
 import * as v from 'valibot';
 import { isRecord } from '../../base/fields.ts';
 import type { SecretSource } from '../../base/secret.ts';
-import { SnapshotError, type Advice } from '../../errors.ts';
+import { type Advice, SnapshotError } from '../../errors.ts';
 import type { OpenSecret } from '../secret-reference.ts';
 import { fieldWithRule, LineSchema, parseObject } from './objects.ts';
 

@@ -1,5 +1,5 @@
-import { advise, type Advice } from '../../errors.ts';
 import { guideLink } from '../../base/guide.ts';
+import { type Advice, advise } from '../../errors.ts';
 
 /** The keys of earlier versions that have no effect any more, each with the fix for its warning. */
 export const REMOVED_KEYS: ReadonlyMap<string, Advice> = new Map([

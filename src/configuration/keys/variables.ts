@@ -2,8 +2,10 @@
 // VAULT_SNAPSHOTD_AWS_STORAGE_S3_BUCKET. This file only knows the names. `parse/apply-variables.ts` turns the
 // values into entries.
 
+import { guideLink } from '../../base/guide.ts';
 import type { Environment } from '../../base/secret.ts';
 import { findNearestWord } from '../../base/text/nearest.ts';
+import { type Advice, advise } from '../../errors.ts';
 import { AGENT_DESTINATION_KEYS, AGENT_KEYS } from './agent-keys.ts';
 import {
   type AgentKeys,
@@ -14,8 +16,6 @@ import {
 } from './key-definition.ts';
 import { COMMON_DESTINATION_KEYS, GENERAL_KEYS } from './keys.ts';
 import { REMOVED_KEYS } from './removed-keys.ts';
-import { advise, type Advice } from '../../errors.ts';
-import { guideLink } from '../../base/guide.ts';
 
 export interface KeyVariable {
   readonly name: string;
@@ -134,5 +134,8 @@ function explainUnknown(name: string, known: readonly KeyVariable[], kinds: read
 
   // The name might lack its group or destination, as in S3_BUCKET.
   const inner = known[words.findIndex((word) => word.endsWith(`_${wordOf(name)}`))];
-  return { fix: inner ? `did you mean "${inner.name}"?` : advise`see ${guideLink('docs/config.md')}`, isDangerous: false };
+  return {
+    fix: inner ? `did you mean "${inner.name}"?` : advise`see ${guideLink('docs/config.md')}`,
+    isDangerous: false,
+  };
 }

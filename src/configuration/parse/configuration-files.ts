@@ -4,7 +4,7 @@ import { isFileSystemError, unlessFileSystemHangs } from '../../base/file-system
 import { toShellWord, toSingleCommand } from '../../base/text/shell-word.ts';
 import { findGroupName } from '../../base/users/accounts.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
-import { reasonOf, SnapshotError, advise, cli, bareCommand, type Advice } from '../../errors.ts';
+import { type Advice, advise, bareCommand, cli, reasonOf, SnapshotError } from '../../errors.ts';
 import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY } from '../service.ts';
 
 /**

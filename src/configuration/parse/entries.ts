@@ -14,8 +14,8 @@ import {
   type YAMLError,
 } from 'yaml';
 import { isRecord } from '../../base/fields.ts';
-import { SnapshotError } from '../../errors.ts';
 import { linkTo } from '../../base/version.ts';
+import { SnapshotError } from '../../errors.ts';
 
 export interface Entry {
   /**
@@ -87,7 +87,9 @@ export function parseEntries(
     },
   });
   if (!isMap(document.contents))
-    throw invalidConfiguration([`${path}: must be JSON or YAML with keys and values: see ${linkTo('docs/config.md')}`]);
+    throw invalidConfiguration([
+      `${path}: must be JSON or YAML with keys and values: see ${linkTo('docs/config.md')}`,
+    ]);
   rejectOtherProgramsFile(document.toJS(), path);
   return entriesIn(document.contents);
 

@@ -2,13 +2,13 @@
 // into ours, and reports unknown keys. It does not look at whether the values are valid.
 
 import { isRecord } from '../../base/fields.ts';
+import { guideLink } from '../../base/guide.ts';
 import { findNearestWord } from '../../base/text/nearest.ts';
+import { advise } from '../../errors.ts';
 import { type Diagnostics, warnIgnored } from '../diagnostics.ts';
 import { type AgentKeys, flattenKeys, type KeyDefinitions } from '../keys/key-definition.ts';
 import { REMOVED_KEYS } from '../keys/removed-keys.ts';
 import { type Entry, positionOf } from './entries.ts';
-import { advise } from '../../errors.ts';
-import { guideLink } from '../../base/guide.ts';
 
 export interface Block<Keys extends KeyDefinitions = KeyDefinitions> {
   readonly definitions: Keys;

@@ -1,15 +1,14 @@
 // Makes the AWS SDK use a cluster's own variables, proxy and CAs, instead of those of the process.
 
 import type { Environment } from '../../base/secret.ts';
-import { requestStore, type StoreConnection } from './request-store.ts';
 import { advise, quotedCommand } from '../../errors.ts';
+import { requestStore, type StoreConnection } from './request-store.ts';
 
 /**
  * With a hop limit of 1, the token of the metadata service (IMDSv2) never reaches a container. The SDK then
  * reports the same error as on a host without a role.
  */
-export const HOP_LIMIT_ADVICE =
-  advise`If this is a container on an EC2 instance that has a role, run
+export const HOP_LIMIT_ADVICE = advise`If this is a container on an EC2 instance that has a role, run
     ${quotedCommand('aws ec2 modify-instance-metadata-options --instance-id ID --http-put-response-hop-limit 2')}`;
 
 export interface AccessKeys {

@@ -3,6 +3,7 @@ import * as v from 'valibot';
 import { NO_LOG } from '../../base/log.ts';
 import { tryParse } from '../../base/schema.ts';
 import { Secret } from '../../base/secret.ts';
+import { advise, quotedCommand } from '../../errors.ts';
 import { type AccessKeys, accessKeysIn, HOP_LIMIT_ADVICE, type SdkRequest, sendForSdk } from './aws-sdk.ts';
 import {
   type FetchFailure,
@@ -12,7 +13,6 @@ import {
   type SecretStore,
   type StoreContext,
 } from './contract.ts';
-import { advise, quotedCommand } from '../../errors.ts';
 
 /** AWS Secrets Manager. It uses access keys from the environment, or else the identity of the host or pod. */
 export const awsSecretsManager: SecretStore<'id', 'key' | 'region' | 'profile'> = {

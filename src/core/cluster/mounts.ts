@@ -1,10 +1,10 @@
 import { bestEffort } from '../../base/async/timeout.ts';
+import { guideLink } from '../../base/guide.ts';
 import { formatCount } from '../../base/units.ts';
-import { SnapshotError, advise } from '../../errors.ts';
+import { advise, SnapshotError } from '../../errors.ts';
 import type { ArchiveSummary } from '../snapshot/archive/archive.ts';
 import type { ClusterFacts, MountedEngine } from '../snapshot/manifest.ts';
 import type { Cluster } from './cluster.ts';
-import { guideLink } from '../../base/guide.ts';
 
 /**
  * Asks Vault for its secrets engines before a snapshot begins, if `mass_deletion.ignore` needs their paths.

@@ -8,7 +8,7 @@
 import { releaseBuffer } from '../../base/async/chunks.ts';
 import type { SecretSource } from '../../base/secret.ts';
 import { parseKeyFile, type Recipients } from '../../configuration/keys/recipients.ts';
-import { SnapshotError, tryOrUndefined, advise, cli } from '../../errors.ts';
+import { advise, cli, SnapshotError, tryOrUndefined } from '../../errors.ts';
 import { copyChunks } from './spool.ts';
 
 /**

@@ -6,7 +6,7 @@
 import { createPrivateKey, createPublicKey, type KeyObject, sign, verify } from 'node:crypto';
 import type { Fields } from '../../base/fields.ts';
 import type { SecretSource } from '../../base/secret.ts';
-import { SnapshotError, toSnapshotError, tryOrUndefined, advise, quotedCommand } from '../../errors.ts';
+import { advise, quotedCommand, SnapshotError, toSnapshotError, tryOrUndefined } from '../../errors.ts';
 import { type Manifest, renderManifest } from './manifest.ts';
 import { readString, splitFields, toCanonicalJson } from './raw-json.ts';
 import type { ManifestFile } from './receive.ts';

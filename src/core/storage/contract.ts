@@ -14,11 +14,11 @@ import type { Host } from '../../base/host.ts';
 import type { KeyPrefix, ObjectKey } from '../../base/object-key.ts';
 import type { Environment } from '../../base/secret.ts';
 import type { DestinationKind, KeyDefinitions, Values } from '../../configuration/keys/key-definition.ts';
+import type { Advice } from '../../errors.ts';
 import type { Processes } from '../snapshot/leftover.ts';
 import type { GrowingFile } from '../snapshot/receive.ts';
 import type { ErrorRules } from './errors.ts';
 import type { BucketProtection, ProbeVariant } from './protection.ts';
-import type { Advice } from '../../errors.ts';
 
 export interface DriverDefinition<R extends KeyDefinitions = KeyDefinitions> extends DestinationKind<R> {
   /** Returns the prefix of the snapshots. Omit this if the settings already name the directory. */

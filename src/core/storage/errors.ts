@@ -7,7 +7,7 @@ import { retryAfterMs } from '../../base/async/retry.ts';
 import { fieldOf } from '../../base/fields.ts';
 import { explainConnectionError, toConnectionError } from '../../base/http/connection-error.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
-import { advise, type ErrorCode, SnapshotError, type Advice } from '../../errors.ts';
+import { type Advice, advise, type ErrorCode, SnapshotError } from '../../errors.ts';
 
 export interface ErrorRules {
   /** Returns the facts that this library does not keep in the usual fields: `code`, `statusCode`, `message`. */

@@ -8,7 +8,7 @@
 import * as v from 'valibot';
 import type { Fields } from '../../base/fields.ts';
 import { Count, JsonObject, Timestamp, tryParse } from '../../base/schema.ts';
-import { hasCode, advise, quotedCommand, policyRule, type Advice } from '../../errors.ts';
+import { type Advice, advise, hasCode, policyRule, quotedCommand } from '../../errors.ts';
 import type { Manifest } from '../snapshot/manifest.ts';
 import { HostName, Id } from '../snapshot/record-fields.ts';
 import { parseResponse, vaultError } from './errors.ts';
@@ -32,8 +32,7 @@ export async function locateCanary(
 ): Promise<{ readonly version: 1 | 2; readonly path: string }> {
   const { mount, path, namespace } = canary;
   const engine = await readMount({ ask: request, namespace }, `${mount}/${path}`).catch((error: unknown) => {
-    const enable =
-      advise`run ${quotedCommand(`vault secrets enable -path=${mount} -version=2 kv`)} (for
+    const enable = advise`run ${quotedCommand(`vault secrets enable -path=${mount} -version=2 kv`)} (for
         OpenBao, use "bao") if there is no ${mount}/`;
     const policy = formatCanaryPolicy(canary, `${mount}/data/${path}`);
     throw explainWriteDenial(error, canary, advise`${enable}, and add this to the token's policy: ${policy}`);
@@ -44,8 +43,7 @@ export async function locateCanary(
   if (!version || engine.path !== `${mount}/`)
     throw vaultError('vault_error', 'is not a KV secrets engine', {
       path: mount,
-      advice:
-        advise`set "canary" to a path in a KV secrets engine: ${quotedCommand('vault secrets list')}
+      advice: advise`set "canary" to a path in a KV secrets engine: ${quotedCommand('vault secrets list')}
           or ${quotedCommand('bao secrets list')} shows them`,
     });
   return { version, path: apiPathOf(canary, version) };
@@ -79,7 +77,7 @@ export async function writeCanary(request: VaultRequest, canary: CanaryPath, fie
     if (version === 1) await write(fields);
     else await write({ data: fields }).catch(retryWithCas);
   } catch (error) {
-    const advice = `add this to the token's policy: ${formatCanaryPolicy(canary, path)}`;
+    const advice = advise`add this to the token's policy: ${formatCanaryPolicy(canary, path)}`;
     throw explainWriteDenial(error, canary, advice);
   }
   return version;
@@ -247,7 +245,9 @@ export function withCanaryNamespace(canary: CanaryPath, path = `${canary.mount}/
  * secrets next to the canary, such as `PATH-latest`.
  */
 export function formatCanaryPolicy(canary: CanaryPath, path: string): Advice {
-  return policyRule(`path "${withCanaryNamespace(canary, path)}*" { capabilities = ["create", "update", "read"] }`);
+  return policyRule(
+    `path "${withCanaryNamespace(canary, path)}*" { capabilities = ["create", "update", "read"] }`,
+  );
 }
 
 function explainWriteDenial(error: unknown, canary: CanaryPath, advice: Advice): unknown {

@@ -3,20 +3,19 @@
 
 import * as v from 'valibot';
 import { type Fields, fieldOf } from '../../base/fields.ts';
+import { guideLink } from '../../base/guide.ts';
 import { explainConnectionError, toConnectionError } from '../../base/http/connection-error.ts';
 import { parse, tryParse } from '../../base/schema.ts';
 import type { Secret } from '../../base/secret.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
-import { type Advice, type ErrorCode, SnapshotError, advise, quotedCommand } from '../../errors.ts';
-import { guideLink } from '../../base/guide.ts';
+import { type Advice, advise, type ErrorCode, quotedCommand, SnapshotError } from '../../errors.ts';
 
 export const LOST_QUORUM_ADVICE = advise`If no node is active, the cluster has lost its quorum: see
   ${guideLink('docs/recover.md#3-has-a-disk-survived')}`;
 
 type KnownError = readonly [pattern: RegExp, code: ErrorCode, advice?: Advice];
 
-export const RAFT_ONLY_ADVICE =
-  advise`move the data to raft storage, which has snapshots: see
+export const RAFT_ONLY_ADVICE = advise`move the data to raft storage, which has snapshots: see
     ${guideLink('docs/raft-storage.md')}`;
 
 /** OpenBao responds the same way in both cases. Only a changed "default" policy causes the second one. */
@@ -24,8 +23,12 @@ export const DENIED_LOOKUP = 'your token is invalid, or lacks "read" on auth/tok
 
 const KNOWN_ERRORS: readonly KnownError[] = [
   [/raft storage is not in use/, 'config_invalid', RAFT_ONLY_ADVICE],
-  [/namespace is sealed/, 'vault_sealed', advise`unseal the namespace with its own keys:
-    ${quotedCommand('bao namespace unseal')}`],
+  [
+    /namespace is sealed/,
+    'vault_sealed',
+    advise`unseal the namespace with its own keys:
+    ${quotedCommand('bao namespace unseal')}`,
+  ],
   [
     /namespace not found/,
     'vault_error',

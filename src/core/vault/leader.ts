@@ -10,7 +10,17 @@ import { networkInterfaces } from 'node:os';
 import { anySignal, unlessAborted } from '../../base/async/timeout.ts';
 import { type Clock, poll, systemClock } from '../../base/time/clock.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
-import { formatMessage, hasCode, ignoreFailure, SnapshotError, throwIfAborted, toExpectedError, toSnapshotError, advise, quotedCommand } from '../../errors.ts';
+import {
+  advise,
+  formatMessage,
+  hasCode,
+  ignoreFailure,
+  quotedCommand,
+  SnapshotError,
+  throwIfAborted,
+  toExpectedError,
+  toSnapshotError,
+} from '../../errors.ts';
 import * as api from './api.ts';
 import { getSealStatus, productOf } from './cluster-facts.ts';
 import { LOST_QUORUM_ADVICE, vaultError } from './errors.ts';
@@ -261,8 +271,7 @@ export async function connectLeader(
     const name = URL.parse(leader.leader_cluster_address)?.hostname ?? leaderServer.endpoint.host;
     const fact = `${server.endpoint.address}: is a standby, and the leader ${name} is unreachable: ${message}`;
     throw new SnapshotError('vault_unreachable', fact, {
-      advice:
-        advise`if that node is active, set "addr" to it. With
+      advice: advise`if that node is active, set "addr" to it. With
           ${quotedCommand('kubectl port-forward')}, choose its pod. ${LOST_QUORUM_ADVICE}`,
     });
   });

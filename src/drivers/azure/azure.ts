@@ -13,8 +13,10 @@ import type { BlockBlobClient, ContainerClient, RequestPolicyFactory } from '@az
 import { readBody } from '../../base/async/double-buffer.ts';
 import { createMd5 } from '../../base/digest.ts';
 import { fieldOf } from '../../base/fields.ts';
+import { guideLink } from '../../base/guide.ts';
 import type { Driver, DriverDefinition, DriverDeps } from '../../core/storage/contract.ts';
 import { hasLockEnded } from '../../core/storage/protection.ts';
+import { advise } from '../../errors.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import {
   combinePartChecksums,
@@ -35,8 +37,6 @@ import {
   findAzureConflicts,
   identifyAccount,
 } from './settings.ts';
-import { advise } from '../../errors.ts';
-import { guideLink } from '../../base/guide.ts';
 
 export const azure: DriverDefinition<typeof AZURE_KEYS> = {
   kind: 'azure',

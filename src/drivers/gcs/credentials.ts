@@ -6,7 +6,7 @@ import type { SecretSource } from '../../base/secret.ts';
 import { readTrustedFile, trustedUsersOf } from '../../base/users/trusted-file.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import type { DriverDeps } from '../../core/storage/contract.ts';
-import { SnapshotError, tryOrUndefined, advise, quotedCommand } from '../../errors.ts';
+import { advise, quotedCommand, SnapshotError, tryOrUndefined } from '../../errors.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
 import { GCS_ERRORS } from './errors.ts';

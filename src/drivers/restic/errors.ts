@@ -54,8 +54,7 @@ export const RESTIC_ERRORS: ErrorRules = {
     {
       name: /^RusticRepositoryNotFound$/,
       code: 'storage_misconfigured',
-      advice:
-        advise`mount its disk, or correct "repository", "hot_repository" or the credentials of a
+      advice: advise`mount its disk, or correct "repository", "hot_repository" or the credentials of a
           REST server. To create it, run ${quotedCommand('rustic init')}. If only the hot repository is
           lost, add "--hot-only"`,
     },
@@ -70,8 +69,7 @@ export const RESTIC_ERRORS: ErrorRules = {
     {
       name: /^RusticFileNotFound$/,
       code: 'storage_failed',
-      advice:
-        advise`run ${quotedCommand('rustic check')}. If only the hot repository lacks files, use the
+      advice: advise`run ${quotedCommand('rustic check')}. If only the hot repository lacks files, use the
           same "hot_repository" on all nodes, empty it, and run ${quotedCommand('rustic init --hot-only')}`,
     },
     {

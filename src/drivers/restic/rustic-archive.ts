@@ -8,7 +8,14 @@ import * as v from 'valibot';
 import { toSingleCommand } from '../../base/text/shell-word.ts';
 import { formatCount } from '../../base/units.ts';
 import { parseFields, parseRecord, Sha256, truncatedList } from '../../core/snapshot/record-fields.ts';
-import { SnapshotError, throwIfAborted, advise, quotedCommand, bareCommand, type Advice } from '../../errors.ts';
+import {
+  type Advice,
+  advise,
+  bareCommand,
+  quotedCommand,
+  SnapshotError,
+  throwIfAborted,
+} from '../../errors.ts';
 import { type ResticProgram, readRestic, runRestic } from './program.ts';
 import { parseS3Location } from './rustic.ts';
 
@@ -69,11 +76,9 @@ async function findPacks(
 function restoreAdvice(repository: string, snapshotId: string, packs: readonly string[]): Advice {
   const wait = 'wait for the restore, which can take hours, and run this again';
   if (packs.length === 0)
-    return (
-      advise`request them with
+    return advise`request them with
         ${quotedCommand('rustic restore --dry-run --dry-run-warmup --warm-up-command')} for snapshot
-        ${snapshotId.slice(0, 8)}, ${wait}`
-    );
+        ${snapshotId.slice(0, 8)}, ${wait}`;
   const location = parseS3Location(repository);
   if (!location) return `request these files, ${wait}: ${packs.join(' ')}`;
   const { endpoint, bucket, prefix } = location;

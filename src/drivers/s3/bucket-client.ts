@@ -5,7 +5,7 @@ import type { S3Client, S3ClientConfig } from '@aws-sdk/client-s3';
 import { proxyFor } from '../../base/http/proxy.ts';
 import { NO_LOG } from '../../base/log.ts';
 import type { DriverDeps } from '../../core/storage/contract.ts';
-import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
+import { advise, quotedCommand, SnapshotError } from '../../errors.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
 import { type AddressingStyle, detectStyle } from './addressing.ts';

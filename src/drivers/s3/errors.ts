@@ -2,11 +2,11 @@
 
 import * as v from 'valibot';
 import { fieldOf } from '../../base/fields.ts';
+import { guideLink } from '../../base/guide.ts';
 import { tryParse } from '../../base/schema.ts';
 import { HOP_LIMIT_ADVICE } from '../../configuration/stores/aws-sdk.ts';
 import type { ErrorRules } from '../../core/storage/errors.ts';
 import { advise, quotedCommand } from '../../errors.ts';
-import { guideLink } from '../../base/guide.ts';
 
 /** The SDK uses this message for a response without a body, such as every response to a HEAD request. */
 const EMPTY_BODY = 'UnknownError';
@@ -47,8 +47,7 @@ export const S3_ERRORS: ErrorRules = {
     {
       name: /^CredentialsProviderError$/,
       code: 'storage_login_failed',
-      advice:
-        advise`give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the
+      advice: advise`give this host an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the
           .env file beside the configuration: snapshot.env for snapshot.json, recovery.env for
           recovery.json (${guideLink('docs/daemon.md#credentials-for-s3')}). ${HOP_LIMIT_ADVICE}`,
     },
@@ -90,8 +89,7 @@ export const S3_ERRORS: ErrorRules = {
       name: /^AccessDenied$/,
       text: /has blocked upload requests that specify .*customer.provided keys/i,
       code: 'storage_misconfigured',
-      advice:
-        advise`allow SSE-C, which new AWS buckets block: set BlockedEncryptionTypes to NONE with
+      advice: advise`allow SSE-C, which new AWS buckets block: set BlockedEncryptionTypes to NONE with
           ${quotedCommand('aws s3api put-bucket-encryption')}. Or use "encrypt" instead of
           "customer_provided_key"`,
     },

@@ -3,7 +3,7 @@
 
 import { createHash } from 'node:crypto';
 import type { AnyAuthMethod, ServerHostKeyAlgorithm } from 'ssh2';
-import { SnapshotError, advise, quotedCommand } from '../../errors.ts';
+import { advise, quotedCommand, SnapshotError } from '../../errors.ts';
 import { parseHostPort } from '../file-server.ts';
 import { SftpSession } from './session.ts';
 import { DEFAULT_SSH_PORT, type SftpSettings } from './settings.ts';
@@ -130,8 +130,7 @@ function unknownHostKeyError(key: Buffer, pinnedKeys: readonly string[]): Snapsh
       advice: advise`${howToCompare}. If it shows the same key, set "host_key" to it`,
     });
   return new SnapshotError('storage_misconfigured', `the host key does not match "host_key": ${actualKey}`, {
-    advice:
-      advise`${howToCompare}, and only change "host_key" if it shows the same key: an attacker might
+    advice: advise`${howToCompare}, and only change "host_key" if it shows the same key: an attacker might
         be impersonating the server`,
   });
 }

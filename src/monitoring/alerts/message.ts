@@ -120,5 +120,10 @@ function titleOf(group: Group): string {
 function detailLinesOf({ kind, clusters, since, fix, guide }: Group): readonly string[] {
   const names = clusters.length === 1 ? [] : [`clusters: ${listNames(clusters)}`];
   if (kind === 'resolved') return names;
-  return [...names, `since: ${formatTime(new Date(since))}`, `fix: ${toOneLine(fix)}`, `guide: ${describeLink(guide)}`];
+  return [
+    ...names,
+    `since: ${formatTime(new Date(since))}`,
+    `fix: ${toOneLine(fix)}`,
+    `guide: ${describeLink(guide)}`,
+  ];
 }

@@ -8,7 +8,7 @@ import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { ignoreMissing, STICKY_BIT, unlessFileSystemHangs } from '../../base/file-system.ts';
 import { isRootProcess, protectsRootsFiles } from '../../base/users/path-owner.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
-import { reasonOf, SnapshotError, type Advice } from '../../errors.ts';
+import { type Advice, reasonOf, SnapshotError } from '../../errors.ts';
 
 import { limitConnections } from './limit-connections.ts';
 import { SingleRequest } from './single-request.ts';

@@ -21,12 +21,7 @@ import { isDrillRecord, timeOfFile } from '../../core/snapshot/name.ts';
 import { findRestores, type StoredSnapshot } from '../../core/snapshot/stored-snapshot.ts';
 import { type Advice, advise, cli } from '../../errors.ts';
 import { addReload, addRetry, withRetrySteps } from './fix.ts';
-import {
-  acceptCommand,
-  adviseForDamaged,
-  adviseForMissing,
-  whereToWrite,
-} from './lost-snapshot-advice.ts';
+import { acceptCommand, adviseForDamaged, adviseForMissing, whereToWrite } from './lost-snapshot-advice.ts';
 import { draftProblem, listNames, type ProblemDraft, toCause } from './problem.ts';
 import { adviseOnRecovery } from './recovery-advice.ts';
 import { hasMassDeletion } from './reporter.ts';

@@ -5,7 +5,15 @@
 
 import { toShellWord } from '../../base/text/shell-word.ts';
 import type { ClusterState, Failure } from '../../core/cluster/state/cluster-state.ts';
-import { type Advice, advise, cli, editOwnCommands, quotedCommand, readsConfiguration, textPartsOf } from '../../errors.ts';
+import {
+  type Advice,
+  advise,
+  cli,
+  editOwnCommands,
+  quotedCommand,
+  readsConfiguration,
+  textPartsOf,
+} from '../../errors.ts';
 import { type Cause, toCause } from './problem.ts';
 
 /**
@@ -58,7 +66,8 @@ export function addReload(advice: Advice, state: ClusterState): Advice {
  */
 function describeReload({ supervisor, role }: ClusterState): Advice | undefined {
   const isWatcher = role === 'watcher';
-  if (supervisor === 'systemd') return advise`run ${quotedCommand(`systemctl reload vault-snapshotd${isWatcher ? '-watch' : ''}`)}`;
+  if (supervisor === 'systemd')
+    return advise`run ${quotedCommand(`systemctl reload vault-snapshotd${isWatcher ? '-watch' : ''}`)}`;
   if (supervisor === 'other') return `send SIGHUP to the ${isWatcher ? 'watcher' : 'daemon'}`;
   return undefined;
 }
@@ -68,7 +77,9 @@ function describeReload({ supervisor, role }: ClusterState): Advice | undefined 
  * sign or delete the snapshots of all clusters.
  */
 export function addClusterFlag(advice: Advice, { key }: ClusterState): Advice {
-  return key === '' ? advice : editOwnCommands(advice, (command) => `${command} --cluster ${toShellWord(key)}`);
+  return key === ''
+    ? advice
+    : editOwnCommands(advice, (command) => `${command} --cluster ${toShellWord(key)}`);
 }
 
 /** Returns the fix for a message about several clusters, or undefined if the usual fix fits them all. */

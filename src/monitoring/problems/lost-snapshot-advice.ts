@@ -1,6 +1,7 @@
 // Writes the fixes for missing and damaged snapshots. The best fix depends on where an intact copy might be:
 // at another destination, at the former location, or among the older versions in a bucket.
 
+import { guideLink } from '../../base/guide.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import type { Acceptable } from '../../core/catalog/accept.ts';
 import type { ClusterState, DestinationState } from '../../core/cluster/state/cluster-state.ts';
@@ -10,7 +11,6 @@ import { findDriver } from '../../drivers/drivers.ts';
 import { type Advice, advise, cli } from '../../errors.ts';
 import { addReload } from './fix.ts';
 import { hasUnrelatedCatalog } from './reporter.ts';
-import { guideLink } from '../../base/guide.ts';
 
 const DECLARE_EXPIRY =
   'if a lifecycle rule or a script deletes old files there, ' +
@@ -134,10 +134,8 @@ function adviseVersions(
   if (driver?.advice?.undelete) return advise`so ${driver.advice.undelete}`;
   if (!driver?.hasVersions) return undefined;
   if (includes_deleted)
-    return (
-      advise`and this listing already includes older versions, so check whether your provider can undelete
-        objects (${guideLink('docs/providers.md')})`
-    );
+    return advise`and this listing already includes older versions, so check whether your provider can undelete
+        objects (${guideLink('docs/providers.md')})`;
   const destinationFlag = state.destinations.length > 1 ? ` --destination ${toShellWord(name)}` : '';
   // The watcher's host has no `snapshot.json`, and its unit reads this file instead.
   const isWatcherUnit = state.role === 'watcher' && state.supervisor === 'systemd';

@@ -24,7 +24,7 @@ import {
 import { damagedArchiveError } from '../../core/snapshot/archive/damaged-archive-error.ts';
 import { readField } from '../../core/snapshot/archive/protobuf.ts';
 import { Id } from '../../core/snapshot/record-fields.ts';
-import { SnapshotError, tryOrUndefined, advise, cli } from '../../errors.ts';
+import { advise, cli, SnapshotError, tryOrUndefined } from '../../errors.ts';
 import { combineShares } from './shamir.ts';
 
 /** The part of an archive that is needed to decrypt it. */

@@ -10,16 +10,16 @@
 
 import { createHash } from 'node:crypto';
 import type { Fields } from '../../base/fields.ts';
+import { guideLink } from '../../base/guide.ts';
 import { Secret } from '../../base/secret.ts';
 import { type OnRecord, readValue } from '../../core/snapshot/archive/archive-contents.ts';
-import { SnapshotError, advise, cli, quotedCommand } from '../../errors.ts';
+import { advise, cli, quotedCommand, SnapshotError } from '../../errors.ts';
 import { type Barrier, openBarrier, type SealedArchive, unknownFormatError } from './barrier.ts';
 import { replaceKms, type UnsealKeys } from './emergency-kit.ts';
 import { decodeKvValue, KvMetadata, type SecretVersion } from './kv-records.ts';
 import { type Mount, type MountHistory, MountTable } from './mount-table.ts';
 import { PolicyRecordSchema, readPolicySettings } from './policy-record.ts';
 import { findSealedNamespace, formatUnsealCommand } from './sealed-namespaces.ts';
-import { guideLink } from '../../base/guide.ts';
 
 /** A KV secret, a transit key or a policy. */
 export interface StoredSecret {

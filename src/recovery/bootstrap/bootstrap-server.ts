@@ -11,13 +11,14 @@
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { NEVER_ABORTED } from '../../base/async/timeout.ts';
+import { guideLink } from '../../base/guide.ts';
 import type { Progress } from '../../base/progress.ts';
 import type { Secret } from '../../base/secret.ts';
 import { pause, poll, systemClock, trackDuration } from '../../base/time/clock.ts';
 import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
 import * as api from '../../core/vault/api.ts';
 import { hasCondition } from '../../core/vault/errors.ts';
-import { ignoreFailure, type SnapshotError, toSnapshotError, advise, type Advice } from '../../errors.ts';
+import { type Advice, advise, ignoreFailure, type SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import * as recoveryApi from '../recovery-api.ts';
 import {
@@ -35,7 +36,6 @@ import {
   writeTemporaryKeys,
 } from './progress-file.ts';
 import { forgetSentSnapshot, readSentSnapshot, recordSentSnapshot } from './sent-snapshot.ts';
-import { guideLink } from '../../base/guide.ts';
 
 type ServerSoftware = Pick<ClusterFacts, 'product' | 'server_version'>;
 
@@ -486,8 +486,7 @@ async function awaitActiveNode(run: BootstrapRun): Promise<RecoveryServer> {
 
 /** An election takes less than this, even with raft's default timeouts. */
 const NOT_ACTIVE_HINT_DELAY_MS = 20_000;
-const NOT_ACTIVE_ADVICE =
-  advise`${CHECK_LOG_ADVICE}. For "failed to setup audit table", create the
+const NOT_ACTIVE_ADVICE = advise`${CHECK_LOG_ADVICE}. For "failed to setup audit table", create the
     directory of the audit log, and let the server write there. With auto-unseal, restart the server
     afterwards. For "was already created by API", remove that "audit" stanza, and restart the server. For
     "failed to decode plugin entry", see ${guideLink('docs/openbao.md#external-plugins')}`;

@@ -12,13 +12,13 @@
 // - progress-file.ts handles the file that exists while a bootstrap is incomplete.
 // - sent-snapshot.ts records which snapshot the server has got.
 
-import { LOST_QUORUM_ADVICE } from '../../core/vault/errors.ts';
 import { existsSync } from 'node:fs';
 import { HOUR_MS } from '../../base/units.ts';
 import type { SealStatus } from '../../core/vault/api.ts';
+import { LOST_QUORUM_ADVICE } from '../../core/vault/errors.ts';
 import { connect, parseAddress } from '../../core/vault/http/server.ts';
 import { thisHost } from '../../core/vault/leader.ts';
-import { ignoreFailure, SnapshotError, advise } from '../../errors.ts';
+import { advise, ignoreFailure, SnapshotError } from '../../errors.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import { readTimeline } from '../../selection/read-timeline.ts';
 import { listClusterIds } from '../../selection/timeline.ts';

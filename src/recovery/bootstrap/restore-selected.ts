@@ -11,7 +11,7 @@ import {
 } from '../../core/snapshot/archive/archive-contents.ts';
 import { hasUnknownSeal } from '../../core/snapshot/archive/unknown-contents.ts';
 import { locateFolder } from '../../core/storage/snapshots/folder.ts';
-import { hasCode, SnapshotError, toExpectedError, advise, cli, type Advice } from '../../errors.ts';
+import { type Advice, advise, cli, hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { SnapshotSelector } from '../../selection/candidates.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import { confirmOrThrow } from '../../selection/context.ts';
@@ -182,8 +182,7 @@ function makeSoftwareCheck({ recovery, server, options }: BootstrapJob, snapshot
     const downgrade = findDowngrade(server, snapshot, software);
     if (downgrade === undefined || isDowngradeConfirmed) return;
 
-    const advice =
-      advise`upgrade it first. To continue with this version, run ${cli('bootstrap')} in a
+    const advice = advise`upgrade it first. To continue with this version, run ${cli('bootstrap')} in a
         terminal and confirm`;
     if (options.dryRun) return recovery.print(advise`${downgrade.message}: ${advice}`);
     const question = 'An older version might not understand all of the data. Bootstrap it anyway?';

@@ -11,7 +11,7 @@ import { backoffMs } from '../../base/time/schedule.ts';
 import { HOUR_MS, MINUTE_MS } from '../../base/units.ts';
 import { findStateDirectory } from '../../configuration/state-directory.ts';
 import { connect } from '../../core/vault/http/server.ts';
-import { hasCode, SnapshotError, toSnapshotError, advise, quotedCommand, type Advice } from '../../errors.ts';
+import { type Advice, advise, hasCode, quotedCommand, SnapshotError, toSnapshotError } from '../../errors.ts';
 import { readTimeline } from '../../selection/read-timeline.ts';
 import { listClusterIds } from '../../selection/timeline.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
@@ -142,10 +142,8 @@ async function findObstacle(
   // keys that those people have entered.
   const enteredKeyCount = (await server.status())?.progress;
   if (!enteredKeyCount) return undefined;
-  return (
-    advise`waiting for the remaining unseal keys of ${server.address}: if nobody is entering them, run
-      ${quotedCommand('vault operator unseal -reset')} (for OpenBao, use "bao")`
-  );
+  return advise`waiting for the remaining unseal keys of ${server.address}: if nobody is entering them, run
+      ${quotedCommand('vault operator unseal -reset')} (for OpenBao, use "bao")`;
 }
 
 /**
@@ -187,8 +185,7 @@ async function restoreIntoFirstNode(
       },
     });
     if (result === undefined) {
-      const message =
-        advise`${describeNoSnapshots(recovery)}: if this is a new installation, run
+      const message = advise`${describeNoSnapshots(recovery)}: if this is a new installation, run
           ${quotedCommand('vault operator init')} (for OpenBao, use "bao")`;
       return { state: 'no snapshots', message };
     }
@@ -222,5 +219,5 @@ async function requireNodesUnchanged(
   if (state === 'initialized' && !existsSync(progressPath))
     throw server.makeError('refused', 'was initialized during the download', advice);
   const obstacle = await findObstacle(server, state, nodes);
-  if (obstacle) throw server.makeError('refused', obstacle, advice);
+  if (obstacle) throw server.makeError('refused', String(obstacle), advice);
 }

@@ -3,6 +3,7 @@
 
 import * as v from 'valibot';
 import { fieldOf } from '../../base/fields.ts';
+import { guideLink } from '../../base/guide.ts';
 import type { Note } from '../../base/note.ts';
 import { JsonObject, parseJson, tryParse } from '../../base/schema.ts';
 import type { Secret } from '../../base/secret.ts';
@@ -12,13 +13,22 @@ import { type CanaryPath, readCanary, withCanaryNamespace } from '../../core/vau
 import { parseResponse } from '../../core/vault/errors.ts';
 import { isSafeName, requestPath } from '../../core/vault/http/request-path.ts';
 import type { VaultRequest } from '../../core/vault/http/server.ts';
-import { hasCode, ignoreCodes, ignoreFailure, SnapshotError, toExpectedError, advise, cli, quotedCommand, type Advice } from '../../errors.ts';
+import {
+  type Advice,
+  advise,
+  cli,
+  hasCode,
+  ignoreCodes,
+  ignoreFailure,
+  quotedCommand,
+  SnapshotError,
+  toExpectedError,
+} from '../../errors.ts';
 import { passRecords, type Snapshot } from '../../selection/read-snapshot.ts';
 import { findSealedNamespace } from '../barrier/sealed-namespaces.ts';
 import { SecretReader } from '../barrier/secret-reader.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
-import { guideLink } from '../../base/guide.ts';
 
 /**
  * Reading the canary is retried for this long, because a KV v2 engine is not ready right after a server
@@ -86,8 +96,7 @@ export function makeServerCanaryReader(server: RecoveryServer, token: Secret): C
       // The usual advice is for the daemon, which also writes the canary.
       throw error.reworded({
         message: `canary ${withCanaryNamespace(canary)}: the role of the drill cannot read it`,
-        advice:
-          advise`add "read" on the canary to its policy, as in
+        advice: advise`add "read" on the canary to its policy, as in
             ${guideLink('docs/drill-policy.hcl')}. It applies from the next snapshot`,
       });
     });
@@ -157,8 +166,7 @@ const AGENT_REGISTRY_WARNING = {
   message: 'only exists in Vault, which has mounted it by itself since version 2.0',
   fix: advise`once the cluster runs OpenBao, run ${quotedCommand('bao secrets disable agent-registry')}`,
 };
-const NO_RESPONSE_ADVICE =
-  advise`run the drill again. If this happens again, test the mount in
+const NO_RESPONSE_ADVICE = advise`run the drill again. If this happens again, test the mount in
     ${cli('shell')}`;
 
 export async function checkMounts(server: RecoveryServer, token: Secret): Promise<MountReport> {

@@ -9,12 +9,13 @@
 // - stale-data.ts decides whether the restored data is too old.
 // - drill-result.ts stores the record.
 
+import { guideLink } from '../../base/guide.ts';
 import { type Note, toDestinationNote, toNote } from '../../base/note.ts';
 import { authMethodOf } from '../../configuration/login.ts';
 import type { Destination } from '../../core/cluster/cluster.ts';
 import { UNKNOWN_CONTENTS_ADVICE } from '../../core/snapshot/archive/unknown-contents.ts';
 import { type DataAccess, isDamage } from '../../core/storage/snapshots/markers.ts';
-import { hasCode, SnapshotError, toExpectedError, advise } from '../../errors.ts';
+import { advise, hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { SnapshotSelector } from '../../selection/candidates.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import type { GapKind } from '../../selection/decide.ts';
@@ -27,7 +28,6 @@ import { getKeys, unlockSnapshot } from '../unlock.ts';
 import { type DrillFindings, storeDrillResult } from './drill-result.ts';
 import { inspectRestoredServer } from './inspect-server.ts';
 import { type AgeLimit, chooseErrorToReport, findStaleData } from './stale-data.ts';
-import { guideLink } from '../../base/guide.ts';
 
 export interface DrillOptions extends SnapshotSelector {
   /**

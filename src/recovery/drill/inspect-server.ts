@@ -1,6 +1,7 @@
+import { guideLink } from '../../base/guide.ts';
 import { type Note, toNote } from '../../base/note.ts';
 import type { Secret } from '../../base/secret.ts';
-import { hasCode, toExpectedError, advise, cli } from '../../errors.ts';
+import { advise, cli, hasCode, toExpectedError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import type { RecoveryServer } from '../recovery-server.ts';
@@ -13,13 +14,11 @@ import {
 } from './contents.ts';
 import type { DrillFindings } from './drill-result.ts';
 import { describeSealedCanary, describeUncheckedNamespace } from './sealed-namespaces.ts';
-import { guideLink } from '../../base/guide.ts';
 
 /** A login from outside of a role's `token_bound_cidrs` can succeed, and only the requests after it are denied. */
 const UNUSABLE_TOKEN_WARNING = {
   message: 'the token of the drill cannot look itself up',
-  fix:
-    advise`if its role has "token_bound_cidrs", add 127.0.0.1/32. Otherwise, give it
+  fix: advise`if its role has "token_bound_cidrs", add 127.0.0.1/32. Otherwise, give it
       ${guideLink('docs/drill-policy.hcl')}. It applies from the next snapshot`,
 };
 

@@ -4,8 +4,8 @@
 
 import type { Note } from '../../base/note.ts';
 import { type CanaryPath, withCanaryNamespace } from '../../core/vault/canary.ts';
-import { findSealedNamespace, formatUnsealCommand } from '../barrier/sealed-namespaces.ts';
 import { advise, cli, quotedCommand } from '../../errors.ts';
+import { findSealedNamespace, formatUnsealCommand } from '../barrier/sealed-namespaces.ts';
 
 export function describeUncheckedNamespace(namespace: string): Note {
   return {

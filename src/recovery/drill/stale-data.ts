@@ -1,7 +1,7 @@
 import { nextTime, type ScheduleRule } from '../../base/time/schedule.ts';
 import { DAY_MS, formatDuration, formatTime } from '../../base/units.ts';
 import { graceMs } from '../../core/cluster/due.ts';
-import { SnapshotError, advise, cli } from '../../errors.ts';
+import { advise, cli, SnapshotError } from '../../errors.ts';
 
 /** What decides how old the data in a drill can be. */
 export type AgeLimit =
@@ -28,8 +28,7 @@ export function findStaleData(writtenAt: Date, limit: AgeLimit, now: Date): Snap
   const overdueMs = dueAt.getTime() + graceMs(limit.rule, dueAt.toISOString());
   if (now.getTime() <= overdueMs + DAY_MS) return undefined;
   return new SnapshotError('stale', `${fact}, but "frequency" expects a snapshot at ${formatTime(dueAt)}`, {
-    advice:
-      advise`${FIND_CAUSE}. If that age is expected, copy "frequency" (default: 1h) from the daemon's
+    advice: advise`${FIND_CAUSE}. If that age is expected, copy "frequency" (default: 1h) from the daemon's
         configuration, or set "drill.max_age"`,
   });
 }

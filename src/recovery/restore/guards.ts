@@ -2,16 +2,24 @@
 // what each guard has found in a table. The guards need no unseal keys, and change nothing. A guard
 // either passes, refuses the restore, or names a risk that the operator can accept in a terminal.
 
+import { guideLink } from '../../base/guide.ts';
 import { formatCount, formatDuration, HOUR_MS } from '../../base/units.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
-import { type ErrorCode, SnapshotError, advise, cli, quotedCommand, policyRule, type Advice } from '../../errors.ts';
+import {
+  type Advice,
+  advise,
+  cli,
+  type ErrorCode,
+  policyRule,
+  quotedCommand,
+  SnapshotError,
+} from '../../errors.ts';
 import { confirmOrThrow } from '../../selection/context.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
 import { findSourceVersions, isOlderVersion, isSameMinorVersion } from '../recovery-server.ts';
 import { readCapabilities } from '../secrets/read-capabilities.ts';
 import { describeOtherCluster, type RestoreTarget } from './target.ts';
-import { guideLink } from '../../base/guide.ts';
 
 export interface Guard {
   readonly name: 'cluster' | 'seal' | 'version' | 'age' | 'health' | 'safety snapshot';

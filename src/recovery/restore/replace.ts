@@ -15,7 +15,16 @@ import { findRestoreEvidence } from '../../core/vault/canary.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
 import { hasCondition } from '../../core/vault/errors.ts';
 import type { VaultRequest } from '../../core/vault/http/server.ts';
-import { hasCode, SnapshotError, toExpectedError, toSnapshotError, advise, cli, quotedCommand, type Advice } from '../../errors.ts';
+import {
+  type Advice,
+  advise,
+  cli,
+  hasCode,
+  quotedCommand,
+  SnapshotError,
+  toExpectedError,
+  toSnapshotError,
+} from '../../errors.ts';
 import { withCanaryAccess } from '../../selection/live-canary.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
@@ -281,8 +290,7 @@ function explainUnknownState(
   const program = BINARY_NAMES[cluster.product];
   return error.reworded({
     fact: `${error.fact}; ${server.address} has either its old state or the restored one`,
-    advice:
-      advise`unseal it if it is sealed, then run
+    advice: advise`unseal it if it is sealed, then run
         ${quotedCommand(`${program} token lookup -accessor ${accessor}`)}: only the old state contains this
         token. If it is gone, run ${cli('snapshot')}`,
   });

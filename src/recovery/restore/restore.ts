@@ -16,7 +16,7 @@ import { type ArchiveSummary, verifyArchive } from '../../core/snapshot/archive/
 import type { Manifest, ManualSnapshot } from '../../core/snapshot/manifest.ts';
 import { SNAPSHOT_API_PATH } from '../../core/vault/errors.ts';
 import { connectLeader } from '../../core/vault/leader.ts';
-import { ignoreCodes, SnapshotError, toSnapshotError, advise, cli, bareCommand } from '../../errors.ts';
+import { advise, bareCommand, cli, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { SnapshotSelector } from '../../selection/candidates.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import { confirmOrThrow } from '../../selection/context.ts';
@@ -366,8 +366,7 @@ async function snapshotRestoredState(job: RestoreJob): Promise<readonly Note[]> 
   const outcome = await ignoreCodes(poll(trySnapshot, SNAPSHOT_RETRIES, recovery.signal), 'stopped');
   if (outcome === 'stored') return problems;
 
-  const fix =
-    advise`run ${cli('snapshot')}. The daemon does not know about this restore, so it might
+  const fix = advise`run ${cli('snapshot')}. The daemon does not know about this restore, so it might
       report the rollback as a mass deletion`;
   return [{ message: 'restored, but no snapshot has the restored state yet', fix }, ...problems];
 }

@@ -26,7 +26,7 @@ import { storeSnapshot } from '../../core/storage/snapshots/store-snapshot.ts';
 import type { Storage } from '../../core/storage/storage.ts';
 import { findLeader } from '../../core/vault/leader.ts';
 import { MountReader } from '../../core/vault/mount-reader.ts';
-import { SnapshotError, toExpectedError, advise, cli } from '../../errors.ts';
+import { advise, cli, SnapshotError, toExpectedError } from '../../errors.ts';
 import { withSnapshot } from '../../selection/choose.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';

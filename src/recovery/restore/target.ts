@@ -23,7 +23,7 @@ import * as api from '../../core/vault/api.ts';
 import { DENIED_LOOKUP } from '../../core/vault/errors.ts';
 import type { RunCommand } from '../../core/vault/http/server.ts';
 import { findLeader } from '../../core/vault/leader.ts';
-import { hasCode, ignoreCodes, SnapshotError, toSnapshotError, advise, cli } from '../../errors.ts';
+import { advise, cli, hasCode, ignoreCodes, SnapshotError, toSnapshotError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { openBarrier } from '../barrier/barrier.ts';
 import type { Recovery } from '../recovery.ts';
@@ -216,8 +216,7 @@ function requireSameClusterRecord(
   });
 }
 
-const OTHER_CLUSTER_ADVICE =
-  advise`run ${cli('list')} and choose a snapshot of this cluster. To clone the
+const OTHER_CLUSTER_ADVICE = advise`run ${cli('list')} and choose a snapshot of this cluster. To clone the
     other cluster, bootstrap an empty server`;
 
 /** Decrypts the cluster ID in the snapshot. Throws if there are no unseal keys, or if they are wrong. */

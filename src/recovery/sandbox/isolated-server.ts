@@ -5,13 +5,14 @@ import { realpathSync, statSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { isFileSystemError } from '../../base/file-system.ts';
+import { guideLink } from '../../base/guide.ts';
 import { explainConnectionError, toConnectionError } from '../../base/http/connection-error.ts';
 import { isRootProcess, requireTrustedProgram } from '../../base/users/path-owner.ts';
 import { readTrustedFile, type TrustedUsers, UntrustedFile } from '../../base/users/trusted-file.ts';
 import { refuseUntrustedFile } from '../../configuration/untrusted-file.ts';
 import type { Manifest } from '../../core/snapshot/manifest.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
-import { reasonOf, SnapshotError, advise, type Advice } from '../../errors.ts';
+import { type Advice, advise, reasonOf, SnapshotError } from '../../errors.ts';
 import {
   apiSocketPath,
   formatHostPort,
@@ -23,7 +24,6 @@ import {
 } from './isolation.ts';
 import { type SealStanza, splitSeals } from './seals/seal-stanzas.ts';
 import { appendToLog, findServerError, SETUP_FAILURE } from './server-log.ts';
-import { guideLink } from '../../base/guide.ts';
 
 /** The part of the server's configuration that comes from the operator, such as the seal and plugins. */
 interface ServerSettings {

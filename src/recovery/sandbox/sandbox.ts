@@ -24,7 +24,7 @@ import { requireTrustedProgram } from '../../base/users/path-owner.ts';
 import { trustedUsersOf } from '../../base/users/trusted-file.ts';
 import { authenticate, readCredentials } from '../../core/vault/auth/login.ts';
 import { connect } from '../../core/vault/http/server.ts';
-import { hasCode, SnapshotError, toExpectedError, type Advice, advise } from '../../errors.ts';
+import { type Advice, advise, hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { bootstrapServer, checkServer } from '../bootstrap/bootstrap-server.ts';
 import type { Recovery } from '../recovery.ts';

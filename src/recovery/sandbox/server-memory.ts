@@ -3,9 +3,9 @@
 
 import { readFile } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
-import { formatBytes } from '../../base/units.ts';
-import { SnapshotError, advise } from '../../errors.ts';
 import { guideLink } from '../../base/guide.ts';
+import { formatBytes } from '../../base/units.ts';
+import { advise, SnapshotError } from '../../errors.ts';
 
 /** The private memory of an empty server and its relay. docs/sizing.md explains the check. */
 const EMPTY_SERVER_BYTES = 150_000_000;

@@ -9,7 +9,15 @@ import { toShellWord } from '../../base/text/shell-word.ts';
 import { isNestedDeeperThan } from '../../core/snapshot/record-fields.ts';
 import { isSafeName, unsafeNameError } from '../../core/vault/http/request-path.ts';
 import { parseExactly } from '../../core/vault/http/server.ts';
-import { ignoreCodes, SnapshotError, toExpectedError, tryOrUndefined, advise, cli, type Advice } from '../../errors.ts';
+import {
+  type Advice,
+  advise,
+  cli,
+  ignoreCodes,
+  SnapshotError,
+  toExpectedError,
+  tryOrUndefined,
+} from '../../errors.ts';
 import { unknownFormatError } from '../barrier/barrier.ts';
 import type { StoredSecret } from '../barrier/secret-reader.ts';
 import { requireSameKind } from './check-request.ts';

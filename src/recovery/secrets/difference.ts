@@ -1,6 +1,6 @@
 // The input and the result of comparing an item from a snapshot with the live cluster.
 
-import type { SnapshotError, Advice } from '../../errors.ts';
+import type { Advice, SnapshotError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type * as kv from './kv.ts';
 

@@ -8,6 +8,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import type { Fields } from '../../base/fields.ts';
+import { guideLink } from '../../base/guide.ts';
 import { Count, JsonObject } from '../../base/schema.ts';
 import { hasCondition } from '../../core/vault/errors.ts';
 import { isSafeName, requestPath, unsafeNameError } from '../../core/vault/http/request-path.ts';
@@ -19,9 +20,8 @@ import {
   type MountInfo,
   readMount,
 } from '../../core/vault/kv-access.ts';
-import { hasCode, ignoreCodes, SnapshotError, advise } from '../../errors.ts';
+import { advise, hasCode, ignoreCodes, SnapshotError } from '../../errors.ts';
 import type { SecretVersion } from '../barrier/kv-records.ts';
-import { guideLink } from '../../base/guide.ts';
 
 /**
  * A KV or transit secrets engine. Vault's ACL policies are treated as one more engine, because they are read
@@ -41,8 +41,7 @@ export interface SecretsEngine extends KvAccess {
 
 const POLICIES_MOUNT = 'sys/policies/acl/';
 
-export const SINGLE_ROLE_ADVICE =
-  advise`to get back a role or another entry, copy it from a snapshot: see
+export const SINGLE_ROLE_ADVICE = advise`to get back a role or another entry, copy it from a snapshot: see
     ${guideLink('docs/recover.md#recover-a-single-role')}`;
 
 /** Only OpenBao has the version and the settings. */

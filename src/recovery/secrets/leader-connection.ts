@@ -2,14 +2,14 @@
 // and key holders can take minutes to type their keys. So the leader can change at any time before the first
 // write.
 
-import { LOST_QUORUM_ADVICE } from '../../core/vault/errors.ts';
 import type { Secret } from '../../base/secret.ts';
 import { poll } from '../../base/time/clock.ts';
 import type { GeneralSettings } from '../../configuration/keys/keys.ts';
 import * as api from '../../core/vault/api.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
+import { LOST_QUORUM_ADVICE } from '../../core/vault/errors.ts';
 import { connectLeader } from '../../core/vault/leader.ts';
-import { ignoreCodes, ignoreFailure, SnapshotError, advise, quotedCommand } from '../../errors.ts';
+import { advise, ignoreCodes, ignoreFailure, quotedCommand, SnapshotError } from '../../errors.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import type { LiveCluster } from './live-cluster.ts';
 

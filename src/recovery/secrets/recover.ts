@@ -25,7 +25,15 @@ import { NEVER_ABORTED } from '../../base/async/timeout.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount } from '../../base/units.ts';
 import { DENIED_LOOKUP } from '../../core/vault/errors.ts';
-import { ignoreCodes, SnapshotError, toExpectedError, toSnapshotError, advise, cli, quotedCommand } from '../../errors.ts';
+import {
+  advise,
+  cli,
+  ignoreCodes,
+  quotedCommand,
+  SnapshotError,
+  toExpectedError,
+  toSnapshotError,
+} from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { type SafetySnapshotRequest, saveCurrentState } from '../restore/safety-snapshot.ts';

@@ -69,7 +69,9 @@ describe("while the leader's daemon is stopped, a standby", () => {
       {
         level: 'attention',
         message: "the leader's daemon stores no snapshots, so b stands in",
-        fix: expect.stringMatching(/on the leader \(https:\/\/10\.0\.0\.1:8200\).*"vault-snapshotd snapshot" there/),
+        fix: expect.stringMatching(
+          /on the leader \(https:\/\/10\.0\.0\.1:8200\).*"vault-snapshotd snapshot" there/,
+        ),
       },
     ]);
   });

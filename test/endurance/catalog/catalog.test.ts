@@ -1312,7 +1312,7 @@ describe('a clone', () => {
       addSnapshot(aws, new Date(+clock.now() - hours * HOUR_MS), { raft_index: 1_000_000 });
     await runDaemons([leader], 47.5 * HOUR_MS);
     expect([snapshotNamesIn(aws).length, topicsOf(leader)]).toEqual([6, []]);
-    expect(describeExtraRetention(leader.state, clock.now())).toEqual([
+    expect(describeExtraRetention(leader.state, clock.now()).map(String)).toEqual([
       'aws: the raft index went back before 2026-03-01 12:00:00Z. Retention keeps the earlier snapshots until 2026-03-03 12:00:00Z',
     ]);
     await runDaemons([leader], 8 * HOUR_MS);

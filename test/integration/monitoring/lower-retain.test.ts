@@ -200,7 +200,7 @@ it('restarts the wait of a rule that a standby has contradicted in a signed cata
   storage.objects.set(`snaps/manifests/${catalogName(revision)}`, { ...previous, bytes });
 
   await run(30 * MINUTE_MS);
-  expect(describeExtraRetention(standby.state, clock.now())).toEqual([
+  expect(describeExtraRetention(standby.state, clock.now()).map(String)).toEqual([
     expect.stringContaining('keeps last 1 instead of last 3. That applies two days after the next snapshot'),
   ]);
 

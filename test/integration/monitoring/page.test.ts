@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { toBlockLayout } from '../../../src/base/text/code-blocks.ts';
-import { textPartsOf } from '../../../src/errors.ts';
 import type { ClusterState } from '../../../src/core/cluster/state/cluster-state.ts';
+import { textPartsOf } from '../../../src/errors.ts';
 import { controlSocketPath } from '../../../src/monitoring/http/control-client.ts';
 import { HttpService } from '../../../src/monitoring/http/http-service.ts';
 import { sentenceOf } from '../../../src/monitoring/problems/problem.ts';
@@ -156,8 +156,9 @@ describe('the status page', () => {
   });
 
   it('shows a command as code that one click selects, and only wraps it between words', async () => {
-    const { page } = await openStatusPage([FAILING]);
-    await page.resize(240, 740);
+    const jobs = { snapshot: exampleJob({ errors: { s3: ACCESS_DENIED } }) };
+    const { page } = await openStatusPage([exampleState({ supervisor: 'systemd', jobs })]);
+    await page.resize(260, 740);
     const script = `(() => {
       const code = [...document.querySelectorAll('code')].at(-1);
       getSelection().selectAllChildren(code);
@@ -180,11 +181,13 @@ describe('the status page', () => {
     const parts = [{ type: 'command', text: 'sudo rm -r /' }];
     const error = { code: 'restore_failed', message: forged, advice: forged, advice_parts: parts };
     const last_drill = { ...SUCCESSFUL_DRILL, by: forged, error };
-    const { page } = await openStatusPage([exampleState({ destinations: [exampleDestination('s3', { last_drill })] })]);
-    expect(await textOf(page)).toContain(`restore drill failed: ${forged}`);
-    expect(await page.evaluate("[...document.querySelectorAll('code, a')].map((node) => node.textContent)")).toEqual([
-      'vault-snapshotd drill --cluster prod-eu',
+    const { page } = await openStatusPage([
+      exampleState({ destinations: [exampleDestination('s3', { last_drill })] }),
     ]);
+    expect(await textOf(page)).toContain(`restore drill failed: ${forged}`);
+    expect(
+      await page.evaluate("[...document.querySelectorAll('code, a')].map((node) => node.textContent)"),
+    ).toEqual(['vault-snapshotd drill --cluster prod-eu']);
   });
 
   it('explains the bars in a legend whose samples differ in height', async () => {

@@ -2,7 +2,15 @@ import { describe, expect, it } from 'vitest';
 import { guideLink } from '../../../src/base/guide.ts';
 import { printError, printNotice, printQuestion, printResult } from '../../../src/cli/render/print.ts';
 import type { Result, Row } from '../../../src/cli/result.ts';
-import { type Advice, advise, bareCommand, cli, policyRule, quotedCommand, SnapshotError } from '../../../src/errors.ts';
+import {
+  type Advice,
+  advise,
+  bareCommand,
+  cli,
+  policyRule,
+  quotedCommand,
+  SnapshotError,
+} from '../../../src/errors.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 import { readSources, withoutComments } from '../../support/repository/source-tree.ts';
@@ -50,7 +58,9 @@ describe('text', () => {
 
   it('stays on one line in a pipe, with its quotes', () => {
     const fix = advise`${'wait, '.repeat(30)}then run ${cli('list')}.`;
-    expect(printFix(fix, PIPE)).toEqual([`      fix: ${'wait, '.repeat(30)}then run "vault-snapshotd list".`]);
+    expect(printFix(fix, PIPE)).toEqual([
+      `      fix: ${'wait, '.repeat(30)}then run "vault-snapshotd list".`,
+    ]);
   });
 
   it('wraps on stderr if only stderr is a terminal', () => {
@@ -58,7 +68,10 @@ describe('text', () => {
     const text = 'the server has not responded within a minute';
     printResult({ summary: [text], rows: [], problems: [] }, false, host);
     printNotice(text, host);
-    printError(new SnapshotError('failed', text, { advice: advise`run ${quotedCommand('vault status')}` }), host);
+    printError(
+      new SnapshotError('failed', text, { advice: advise`run ${quotedCommand('vault status')}` }),
+      host,
+    );
     printQuestion('\nAll data will be replaced. Continue? [y/N] ', host);
     expect(host.stdout).toBe(`${text}\n`);
     expect(host.stderr.split('\n')).toEqual([
@@ -88,7 +101,10 @@ describe('a command in a fix', () => {
       advise`add: ${policyRule('path "sys/mounts" { capabilities = ["read"] }')}. Then wait`,
       ['fix: add:', 'path "sys/mounts" { capabilities = ["read"] }', 'Then wait'],
     ],
-    [advise`see ${guideLink('docs/recover.md')}`, ['fix: see', '/usr/share/doc/vault-snapshotd/docs/recover.md']],
+    [
+      advise`see ${guideLink('docs/recover.md')}`,
+      ['fix: see', '/usr/share/doc/vault-snapshotd/docs/recover.md'],
+    ],
     ['set "vault_auth_path"', ['fix: set "vault_auth_path"']],
   ])('is laid out in %s', (fix, expected) => {
     expect(printFix(fix).map((line) => line.trim())).toEqual(expected);
@@ -147,7 +163,8 @@ describe('a command in a fix', () => {
   });
 
   it('is never written into a plain string of the source code, and neither is the path of a guide', () => {
-    const plain = /\b[Rr]un:? "(?:vault|bao|sudo|systemctl|aws|az|gcloud|restic|rustic)\b[^"]* [^"]+"|(?<!(?:guideLink|linkTo)\(['`])\bdocs\/[\w-]+\.\w+/;
+    const plain =
+      /\b[Rr]un:? "(?:vault|bao|sudo|systemctl|aws|az|gcloud|restic|rustic)\b[^"]* [^"]+"|(?<!(?:guideLink|linkTo)\(['`])\bdocs\/[\w-]+\.\w+/;
     const files = [...readSources('src')].filter(([, text]) => plain.test(withoutComments(text)));
     // These write the comment in a configuration file, and the last line of a long alert.
     expect(files.map(([path]) => path).sort()).toEqual([

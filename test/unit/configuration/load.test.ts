@@ -58,8 +58,14 @@ google_storage: {prefix: x}
   it.each([
     ['{"retain": 1', 'snapshot.json:1: is neither JSON nor YAML: Flow map must end with a }'],
     ['{"a": [1, 2}', 'snapshot.json:1: is neither JSON nor YAML: '],
-    ['', 'snapshot.json: must be JSON or YAML with keys and values: see /usr/share/doc/vault-snapshotd/docs/config.md'],
-    ['[]', 'snapshot.json: must be JSON or YAML with keys and values: see /usr/share/doc/vault-snapshotd/docs/config.md'],
+    [
+      '',
+      'snapshot.json: must be JSON or YAML with keys and values: see /usr/share/doc/vault-snapshotd/docs/config.md',
+    ],
+    [
+      '[]',
+      'snapshot.json: must be JSON or YAML with keys and values: see /usr/share/doc/vault-snapshotd/docs/config.md',
+    ],
     ['local_storage:\n  path: /srv\n    retain: 3', 'snapshot.json:3: wrong indentation'],
     ['local_storage:\n  path: /srv\n retain: 3', 'snapshot.json:3: wrong indentation'],
     ...[
@@ -155,7 +161,11 @@ google_storage: {prefix: x}
   });
 
   it.each([
-    ['an unknown key', { colour: 'red' }, 'colour: unknown key: see /usr/share/doc/vault-snapshotd/docs/config.md'],
+    [
+      'an unknown key',
+      { colour: 'red' },
+      'colour: unknown key: see /usr/share/doc/vault-snapshotd/docs/config.md',
+    ],
     ['a typo', { retian: 5 }, 'retian: unknown key: did you mean "retain"?'],
     [
       'a duplicate key',

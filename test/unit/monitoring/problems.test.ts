@@ -538,9 +538,7 @@ describe('the list of problems', () => {
       overdue_at: ago(1.5 * HOUR_MS),
     });
     const state = exampleState({ role: 'standby', destinations: [s3], ...changes });
-    expect(findProblems(state, NOW)).toMatchObject([
-      { topic: 'snapshots', destination: 's3', message, fix },
-    ]);
+    expect(findProblems(state, NOW)).toMatchObject([{ topic: 'snapshots', destination: 's3', message, fix }]);
   });
 
   it('shows how to replace missing and damaged snapshots', () => {
@@ -566,6 +564,30 @@ describe('the list of problems', () => {
     ).toHaveLength(2);
   });
 
+  it.each([
+    [
+      'an accident',
+      [exampleSnapshot(1), exampleSnapshot(9 * HOUR_MS)],
+      'no other destination has a copy, so look for a backup of this destination, or accept the loss with "vault-snapshotd accept missing --cluster prod-eu"',
+    ],
+    [
+      'a lifecycle rule',
+      [exampleSnapshot(HOUR_MS)],
+      'if a lifecycle rule or a script deletes old files there, set "expires_after" for this destination to the age at which it does',
+    ],
+    [
+      'a disk that is not mounted',
+      [],
+      'if the disk of /backup is not mounted, mount it. Otherwise, no other destination has a copy, so look for a backup of this destination, or accept the loss with "vault-snapshotd accept missing --cluster prod-eu"',
+    ],
+  ])('gives the next step and the guide for a loss that looks like %s', (_, snapshots, fix) => {
+    const missing = [exampleSnapshot(8 * HOUR_MS).name];
+    const loss = { missing, missing_since: ago(MINUTE_MS), snapshots };
+    const disk = exampleDestination('disk', { kind: 'local', location: '/backup', ...loss });
+    const guide = '/usr/share/doc/vault-snapshotd/docs/troubleshooting.md#snapshots-are-missing';
+    expect(findProblems(exampleState({ destinations: [disk] }), NOW)).toMatchObject([{ fix, guide }]);
+  });
+
   it("says that another node's disk might have a copy of a bucket's snapshot", () => {
     const destinations = [
       exampleDestination('s3', {
@@ -583,7 +605,7 @@ describe('the list of problems', () => {
 
   it('says on a watcher that it might not see every copy, and uses the configuration of the watcher', () => {
     const missing = [exampleSnapshot(8 * HOUR_MS).name];
-    const s3 = exampleDestination('s3', { kind: 'aws', missing });
+    const s3 = exampleDestination('s3', { kind: 'aws', missing, snapshots: [] });
     const state = exampleState({ role: 'watcher', supervisor: 'systemd', destinations: [s3] });
     expect(findProblems(state, NOW).map(({ fix }) => fix)).toEqual([
       'this host sees no other copy, so run "vault-snapshotd list --deleted --config /etc/vault.d/watch.json --cluster prod-eu" to see whether the bucket has intact older versions, and undelete those',
@@ -627,7 +649,7 @@ it.each([
   const snapshots = [exampleSnapshot(1, { manifest })];
   const stateAfterDrill = (last_drill: typeof SUCCESSFUL_DRILL) =>
     exampleState({ destinations: [exampleDestination('s3', { snapshots, last_drill })] });
-  expect(describeKit(stateAfterDrill({ ...SUCCESSFUL_DRILL, kit }))).toBe(
+  expect(describeKit(stateAfterDrill({ ...SUCCESSFUL_DRILL, kit }))?.toString()).toBe(
     `the emergency kit from 2026-01-02 ${expected}`,
   );
   expect(describeKit(stateAfterDrill(SUCCESSFUL_DRILL))).toBeUndefined();

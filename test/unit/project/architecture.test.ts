@@ -141,12 +141,8 @@ describe('the architecture', () => {
     const files = filesWith(/"vault-snapshotd /, src).filter((path) =>
       /^src\/(core\/(catalog|cluster|storage|vault)|daemon|drivers|monitoring)\//.test(path),
     );
-    // These texts are no advice of an error or a problem.
-    expect(files.sort()).toEqual([
-      'src/core/cluster/jobs/retention-job.ts',
-      'src/monitoring/alerts/message.ts',
-      'src/monitoring/problems/notes.ts',
-    ]);
+    // This text is no advice of an error or a problem.
+    expect(files).toEqual(['src/monitoring/alerts/message.ts']);
   });
 
   it('only stores a catalog or deletes a snapshot in core/catalog/commit.ts', () => {

@@ -1,6 +1,7 @@
 // The `bootstrap` command. The procedure is in recovery/bootstrap/: this file passes it the flags and
 // describes its outcome.
 
+import { type Advice, advise, cli } from '../../../errors.ts';
 import { bootstrapCluster, withNewNodes } from '../../../recovery/bootstrap/bootstrap.ts';
 import type {
   BootstrapOptions,
@@ -14,7 +15,6 @@ import type { CommandContext } from '../../context.ts';
 import type { Result } from '../../result.ts';
 import { runSidecarCommand } from '../bootstrap-sidecar.ts';
 import { withRecovery } from '../recovery.ts';
-import { advise, cli, type Advice } from '../../../errors.ts';
 
 /** Restores the latest snapshot into an empty server. If the command is killed, the next run continues. */
 export async function run(context: CommandContext): Promise<Result | number> {

@@ -1,5 +1,6 @@
 import type { Note } from '../../../base/note.ts';
 import { formatTime } from '../../../base/units.ts';
+import { advise, cli, quotedCommand } from '../../../errors.ts';
 import { formatUnsealCommand } from '../../../recovery/barrier/sealed-namespaces.ts';
 import { withTemporaryKit } from '../../../recovery/make-kit.ts';
 import type { Recovery } from '../../../recovery/recovery.ts';
@@ -21,7 +22,6 @@ import type { CommandContext } from '../../context.ts';
 import { parsePastTime } from '../../parse-past-time.ts';
 import type { Result, Row } from '../../result.ts';
 import { withRecovery } from '../recovery.ts';
-import { advise, cli, quotedCommand } from '../../../errors.ts';
 
 /**
  * If there are more changes than this, a summary above the table shows the number of changes in each folder.
@@ -83,7 +83,11 @@ function describeDiff(
     // The named snapshot is the latest, so it was compared with itself. Do not say "nothing has changed",
     // because the operator could take that as a statement about the running cluster.
     const advice = advise`To see what has changed since then, run ${cli('snapshot')} first`;
-    return { summary: [advise`nothing to compare: ${from} is the latest snapshot. ${advice}`], rows, problems: [] };
+    return {
+      summary: [advise`nothing to compare: ${from!} is the latest snapshot. ${advice}`],
+      rows,
+      problems: [],
+    };
   }
 
   const sealed = [...new Set([...before.sealedNamespaces, ...after.sealedNamespaces])].sort();

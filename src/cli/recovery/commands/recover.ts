@@ -1,11 +1,12 @@
 // The `recover` command. This file reads the flags, runs the steps in their order, asks for the confirmation
 // and describes the result. The steps themselves are in `src/recovery/secrets/recover.ts`.
 
+import { guideLink } from '../../../base/guide.ts';
 import { type Note, toNote } from '../../../base/note.ts';
 import { formatCount, formatTime } from '../../../base/units.ts';
 import type { ManualSnapshot } from '../../../core/snapshot/manifest.ts';
 import { isSafeName } from '../../../core/vault/http/request-path.ts';
-import { SnapshotError, toSnapshotError, advise, cli } from '../../../errors.ts';
+import { advise, cli, SnapshotError, toSnapshotError } from '../../../errors.ts';
 import { matchesWantedPath } from '../../../recovery/barrier/secret-reader.ts';
 import { withTemporaryKit } from '../../../recovery/make-kit.ts';
 import { lockRecovery, type Recovery } from '../../../recovery/recovery.ts';
@@ -43,7 +44,6 @@ import type { Result, Row } from '../../result.ts';
 import { createChangePrompt } from '../choose-change.ts';
 import { confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
-import { guideLink } from '../../../base/guide.ts';
 
 /** Recovers lost secrets and policies, or lists their versions. */
 export async function run(context: CommandContext): Promise<Result> {
@@ -216,7 +216,7 @@ async function checkBeforeKeys(
   // The search asks about this gap later, but the operator might want to close it before calling the key holders.
   const [gap] = [...sources.walk.listSkipped(snapshot), ...sources.walk.timeline.blindSpots];
   if (gap)
-    recovery.print(`${snapshot.name}: might be outdated, so before you enter the keys: ${adviseOnGap(gap)}`);
+    recovery.print(advise`${snapshot.name}: might be outdated, so before you enter the keys: ${adviseOnGap(gap)}`);
   if (!context.flags.dryRun) await checkCanWrite(recovery, live, scope, context);
   // `claim` is the snapshot's manifest, signed or not. Without a manifest, the snapshot's cluster ID can only
   // be read with the unseal keys. Then assume that the snapshot is from the running cluster. The ID is
@@ -264,8 +264,7 @@ function describeWritten({ differences, toWrite, requests }: Plan, outcomes: Out
 const DISABLE_RAW_REMINDER: Note = {
   subject: 'sys/raw',
   message: 'is still enabled, and bypasses all policies',
-  fix:
-    advise`remove "raw_storage_endpoint" on each node and restart it, the leader last: see
+  fix: advise`remove "raw_storage_endpoint" on each node and restart it, the leader last: see
       ${guideLink('docs/recover.md#recover-a-disabled-engine')}`,
 };
 

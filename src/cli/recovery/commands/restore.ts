@@ -1,11 +1,12 @@
 // The `restore` command. The procedure is in recovery/restore/restore.ts: this file connects it to the
 // terminal and to the daemon, and describes its outcome.
 
+import { guideLink } from '../../../base/guide.ts';
 import { NO_LOG } from '../../../base/log.ts';
 import { type Note, toNote } from '../../../base/note.ts';
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatDuration } from '../../../base/units.ts';
-import { toSnapshotError, advise, bareCommand, type Advice } from '../../../errors.ts';
+import { type Advice, advise, bareCommand, toSnapshotError } from '../../../errors.ts';
 import type { Recovery } from '../../../recovery/recovery.ts';
 import { CREATE_RECOVERY_KEYS_STEP, lacksRecoveryKeys } from '../../../recovery/recovery-keys.ts';
 import type { Guard } from '../../../recovery/restore/guards.ts';
@@ -26,7 +27,6 @@ import { printPlan } from '../../render/print.ts';
 import type { Result } from '../../result.ts';
 import { confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
-import { guideLink } from '../../../base/guide.ts';
 
 /** Rolls a running cluster back to a snapshot. */
 export async function run(context: CommandContext): Promise<Result> {
@@ -137,8 +137,7 @@ function resultOf({ error, risk }: Guard): string {
 }
 
 const LOG_IN_AGAIN = 'log in again, because your token is newer than the snapshot';
-const GENERATE_ROOT_TOKEN =
-  advise`If you cannot, create a root token with the unseal keys: see
+const GENERATE_ROOT_TOKEN = advise`If you cannot, create a root token with the unseal keys: see
     ${guideLink('docs/recover.md#roll-back-the-cluster')}`;
 
 /** Lists what the operator has to do now that the cluster is restored. */
@@ -149,7 +148,8 @@ function describeCompletedRestore(restore: CompletedRestore, flags: Flags): Resu
 
   const steps: Advice[] = [];
   const hasKeys = !lacksRecoveryKeys(snapshot);
-  if (restore.isTokenRejected) steps.push(hasKeys ? advise`${LOG_IN_AGAIN}. ${GENERATE_ROOT_TOKEN}` : LOG_IN_AGAIN);
+  if (restore.isTokenRejected)
+    steps.push(hasKeys ? advise`${LOG_IN_AGAIN}. ${GENERATE_ROOT_TOKEN}` : LOG_IN_AGAIN);
   // OpenBao's standbys keep old data in memory after a restore, so the operator has to restart them.
   if (cluster.product === 'openbao' && standbys.length > 0)
     steps.push(

@@ -1,4 +1,6 @@
+import { guideLink } from '../../../base/guide.ts';
 import { writeAuditLog } from '../../../base/host-log.ts';
+import { advise, quotedCommand } from '../../../errors.ts';
 import { acceptsNoKeys } from '../../../recovery/recovery-keys.ts';
 import { checkIsolatedServer, withOpenedSnapshot } from '../../../recovery/sandbox/sandbox.ts';
 import { requirePrograms, runShell } from '../../../recovery/sandbox/shell.ts';
@@ -7,11 +9,8 @@ import { withSnapshot } from '../../../selection/choose.ts';
 import { loadSingleCluster } from '../../clusters/clusters.ts';
 import type { CommandContext } from '../../context.ts';
 import { withRecovery } from '../recovery.ts';
-import { advise, quotedCommand } from '../../../errors.ts';
-import { guideLink } from '../../../base/guide.ts';
 
-const NO_ROOT_TOKEN_NOTICE =
-  advise`the cluster had no recovery keys when this snapshot was taken, so the
+const NO_ROOT_TOKEN_NOTICE = advise`the cluster had no recovery keys when this snapshot was taken, so the
     shell gets no root token. It uses the configured credentials. For more permissions, run
     ${quotedCommand('bao login')} there, or see ${guideLink('docs/openbao.md#self-initialization')}`;
 
@@ -24,7 +23,8 @@ export async function run(context: CommandContext): Promise<number> {
   return await withRecovery(loaded, context, 'ask', (recovery) =>
     withSnapshot(recovery, { ...flags, purpose: 'use data' }, async (verified) => {
       requirePrograms(recovery, command);
-      if (acceptsNoKeys(recovery, verified)) recovery.print(advise`${verified.name}: ${NO_ROOT_TOKEN_NOTICE}`);
+      if (acceptsNoKeys(recovery, verified))
+        recovery.print(advise`${verified.name}: ${NO_ROOT_TOKEN_NOTICE}`);
       if (recovery.askForKeys) await checkIsolatedServer(recovery, verified);
       const purpose = command[0] === undefined ? 'a shell' : `the command ${command[0]}`;
       writeAuditLog(`opens ${verified.name} of ${verified.takenAt.toISOString()} for ${purpose}`, host);

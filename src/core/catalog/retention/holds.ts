@@ -2,7 +2,7 @@
 
 import { formatDuration, HOUR_MS, MINUTE_MS } from '../../../base/units.ts';
 import { keepsEverything, type RetentionPolicy } from '../../../configuration/keys/retention.ts';
-import { type Advice, advise, cli, type ErrorCode, SnapshotError, quotedCommand } from '../../../errors.ts';
+import { type Advice, advise, cli, type ErrorCode, quotedCommand, SnapshotError } from '../../../errors.ts';
 import { timeOfFile } from '../../snapshot/name.ts';
 import {
   isFromOtherCluster,

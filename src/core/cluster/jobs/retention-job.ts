@@ -4,7 +4,14 @@ import { withTimeout } from '../../../base/async/timeout.ts';
 import type { Log } from '../../../base/log.ts';
 import { intervalMs } from '../../../base/time/schedule.ts';
 import { describePolicy } from '../../../configuration/keys/retention.ts';
-import { SnapshotError, toExpectedError, toSnapshotError, advise, cli, quotedCommand } from '../../../errors.ts';
+import {
+  advise,
+  cli,
+  quotedCommand,
+  SnapshotError,
+  toExpectedError,
+  toSnapshotError,
+} from '../../../errors.ts';
 import { describeBreak } from '../../catalog/breaks.ts';
 import { type CommitContext, commit, type DeletionResult } from '../../catalog/commit.ts';
 import { inspectNewFiles } from '../../catalog/read/inspect-new-files.ts';
@@ -83,8 +90,7 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
  * run of the job retries it, even if that run deletes nothing, unless retention is paused.
  */
 async function reclaim(storage: Storage, remainingMs: number, log: Log, task: Task): Promise<void> {
-  const advice =
-    advise`free the space yourself with ${quotedCommand('restic prune')}, or with
+  const advice = advise`free the space yourself with ${quotedCommand('restic prune')}, or with
       ${quotedCommand('rustic prune')} if the daemon uses rustic`;
   const fact = 'pruning the repository has failed: timed out';
   const timeoutError = () =>

@@ -1,6 +1,6 @@
 // How to treat an archive from a newer server, which has files or records that we do not know.
 
-import { SnapshotError, advise, cli } from '../../../errors.ts';
+import { advise, cli, SnapshotError } from '../../../errors.ts';
 import type { ArchiveSummary } from './archive.ts';
 import { isLegacyShamir, KEYRING_KEY, SEAL_CONFIG_KEY, WRAPPED_ROOT_KEY } from './archive-contents.ts';
 

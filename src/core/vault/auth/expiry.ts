@@ -6,11 +6,11 @@
 // a warning in the last twentieth of their lifetime, when the rotation has failed.
 
 import * as v from 'valibot';
+import { guideLink } from '../../../base/guide.ts';
 import { DateString, type Parsed } from '../../../base/schema.ts';
 import { DAY_MS, formatTime, WEEK_MS } from '../../../base/units.ts';
-import { type ErrorCode, SnapshotError, advise, type Advice } from '../../../errors.ts';
+import { type Advice, advise, type ErrorCode, SnapshotError } from '../../../errors.ts';
 import { RESTART_ADVICE, UNLOCK_ADVICE } from './explain-rejection.ts';
-import { guideLink } from '../../../base/guide.ts';
 
 /** What is known about one of the credentials with which this node reaches Vault. */
 export const CredentialStateSchema = v.object({
@@ -82,8 +82,7 @@ export const CREDENTIAL_NAMES = {
   client_certificate: 'client certificate',
 } as const satisfies Record<CredentialState['kind'], string>;
 
-const NEW_SECRET_ID_ADVICE =
-  advise`create a new secret_id, and replace it on every node that uses this
+const NEW_SECRET_ID_ADVICE = advise`create a new secret_id, and replace it on every node that uses this
     one (${guideLink('docs/troubleshooting.md#create-a-new-secret_id')})`;
 
 /**

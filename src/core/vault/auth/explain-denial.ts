@@ -1,4 +1,4 @@
-import { hasCode, type SnapshotError, advise } from '../../../errors.ts';
+import { advise, hasCode, type SnapshotError } from '../../../errors.ts';
 import * as api from '../api.ts';
 import { hasCondition } from '../errors.ts';
 import type { Server } from '../http/server.ts';

@@ -1,15 +1,13 @@
+import { guideLink } from '../../../base/guide.ts';
 import { isSystemdCredential } from '../../../configuration/local-secrets.ts';
 import { authMethodOf, type LoginSettings } from '../../../configuration/login.ts';
-import { type SnapshotError, advise, quotedCommand, joinAdvice } from '../../../errors.ts';
-import { guideLink } from '../../../base/guide.ts';
+import { advise, joinAdvice, quotedCommand, type SnapshotError } from '../../../errors.ts';
 
 export const RESTART_ADVICE = advise`If you replace a systemd credential, run
   ${quotedCommand('systemctl restart vault-snapshotd')}`;
-export const UNLOCK_ADVICE =
-  advise`If valid credentials get status 403, unlock the role
+export const UNLOCK_ADVICE = advise`If valid credentials get status 403, unlock the role
     (${guideLink('docs/troubleshooting.md#create-a-new-secret_id')})`;
-const KUBERNETES_ADVICE =
-  advise`check that the role exists in Vault, and allows this pod's service
+const KUBERNETES_ADVICE = advise`check that the role exists in Vault, and allows this pod's service
     account, namespace and audience (${guideLink('docs/kubernetes.md#if-the-login-fails')})`;
 
 /**

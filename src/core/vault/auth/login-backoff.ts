@@ -7,12 +7,12 @@
 
 import { hash } from 'node:crypto';
 import * as v from 'valibot';
+import { guideLink } from '../../../base/guide.ts';
 import { FaultSchema } from '../../../base/schema.ts';
 import type { Clock } from '../../../base/time/clock.ts';
 import { MINUTE_MS } from '../../../base/units.ts';
 import { advise, hasCode, SnapshotError, toFault } from '../../../errors.ts';
 import type { LoginRequest } from './auth-methods.ts';
-import { guideLink } from '../../../base/guide.ts';
 
 const STANDBY_WAIT_MS = 65 * MINUTE_MS;
 const FIRST_WAIT_MS = MINUTE_MS;

@@ -6,7 +6,15 @@ import { type Environment, Secret } from '../../../base/secret.ts';
 import { toOneLine } from '../../../base/text/one-line.ts';
 import { authMethodOf, type LoginSettings } from '../../../configuration/login.ts';
 import { HOP_LIMIT_ADVICE } from '../../../configuration/stores/aws-sdk.ts';
-import { ignoreCodes, SnapshotError, throwIfAborted, toSnapshotError, advise, quotedCommand, type Advice } from '../../../errors.ts';
+import {
+  type Advice,
+  advise,
+  ignoreCodes,
+  quotedCommand,
+  SnapshotError,
+  throwIfAborted,
+  toSnapshotError,
+} from '../../../errors.ts';
 import * as api from '../api.ts';
 import { vaultError } from '../errors.ts';
 import type { RunCommand, Server } from '../http/server.ts';

@@ -4,9 +4,9 @@
 // because our URL parser, a proxy or the server would resolve them to a path outside their mount, however
 // they are encoded.
 
-import { SnapshotError, tryOrUndefined, advise } from '../../../errors.ts';
-import { vaultError } from '../errors.ts';
 import { guideLink } from '../../../base/guide.ts';
+import { advise, SnapshotError, tryOrUndefined } from '../../../errors.ts';
+import { vaultError } from '../errors.ts';
 
 /** Matches control characters, lone surrogates, and the character that replaces bytes that are not UTF-8. */
 const UNPRINTABLE = /[\p{Cc}\p{Cs}\uFFFD]/u;

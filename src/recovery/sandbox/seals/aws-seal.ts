@@ -11,7 +11,7 @@ import {
   sendForSdk,
 } from '../../../configuration/stores/aws-sdk.ts';
 import { requestStore } from '../../../configuration/stores/request-store.ts';
-import { reasonOf, SnapshotError, throwIfAborted, type Advice, advise } from '../../../errors.ts';
+import { type Advice, advise, reasonOf, SnapshotError, throwIfAborted } from '../../../errors.ts';
 import type { CloudIdentity, SealContext, SealDefinition, TemporaryCredentials } from './contract.ts';
 import type { SealSettings } from './seal-stanzas.ts';
 
@@ -128,8 +128,7 @@ interface AwsCredentials {
 function createIdentity(settings: LocatedSettings, env: Environment): CloudIdentity {
   return {
     kmsName: 'AWS KMS',
-    advice:
-      advise`give this host or pod a role that can use the KMS key, or set AWS_PROFILE or
+    advice: advise`give this host or pod a role that can use the KMS key, or set AWS_PROFILE or
         AWS_ACCESS_KEY_ID. ${HOP_LIMIT_ADVICE}`,
     selectors: LOGIN_SETTINGS.map((name) => settings[name]),
     path: '/aws',

@@ -1,7 +1,7 @@
 import type { Environment } from '../../../base/secret.ts';
 import type { TrustedUsers } from '../../../base/users/trusted-file.ts';
-import type { SealSettings } from './seal-stanzas.ts';
 import type { Advice } from '../../../errors.ts';
+import type { SealSettings } from './seal-stanzas.ts';
 
 /** How long this process waits for credentials. */
 export const LOGIN_TIMEOUT_MS = 30_000;

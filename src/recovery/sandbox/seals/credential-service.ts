@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { unlessAborted, withTimeout } from '../../../base/async/timeout.ts';
 import { MINUTE_MS } from '../../../base/units.ts';
-import { maskSecrets, reasonOf, SnapshotError, throwIfAborted, advise } from '../../../errors.ts';
+import { advise, maskSecrets, reasonOf, SnapshotError, throwIfAborted } from '../../../errors.ts';
 import { CREDENTIALS_URL } from '../isolation.ts';
 import { type CloudIdentity, LOGIN_TIMEOUT_MS, type TemporaryCredentials } from './contract.ts';
 

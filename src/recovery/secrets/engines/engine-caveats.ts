@@ -1,9 +1,9 @@
 import { formatTime } from '../../../base/units.ts';
 import { unsafeNameError } from '../../../core/vault/http/request-path.ts';
+import { type Advice, advise, cli, quotedCommand } from '../../../errors.ts';
 import type { Caveat } from '../difference.ts';
 import type { Engine } from './engine.ts';
 import { toSkippedCaveat } from './write-engine.ts';
-import { advise, cli, quotedCommand, type Advice } from '../../../errors.ts';
 
 export function listEngineCaveats(engine: Engine, program: string): readonly Caveat[] {
   return [
@@ -55,8 +55,7 @@ function describeLostChanges(
   }
 
   const leases = caveat('its leases stay revoked', 'let clients request new credentials');
-  const rotate =
-    advise`run ${quotedCommand(`${program} write -f ${path}rotate-role/NAME`)} for each
+  const rotate = advise`run ${quotedCommand(`${program} write -f ${path}rotate-role/NAME`)} for each
       static role. Reset a root password by hand`;
   const passwords = caveat(`passwords that Vault rotated ${since} are outdated`, rotate);
   return type === 'database' ? [lostChanges, leases, passwords] : [lostChanges, leases];

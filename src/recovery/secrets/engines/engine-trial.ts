@@ -12,7 +12,7 @@ import * as api from '../../../core/vault/api.ts';
 import { hasCondition, parseResponse } from '../../../core/vault/errors.ts';
 import { isSafeName, requestPath, singleSegment } from '../../../core/vault/http/request-path.ts';
 import { getData } from '../../../core/vault/kv-access.ts';
-import { ignoreCodes, SnapshotError, toExpectedError, advise, cli, type Advice } from '../../../errors.ts';
+import { type Advice, advise, cli, ignoreCodes, SnapshotError, toExpectedError } from '../../../errors.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import type { Recovery } from '../../recovery.ts';
 import * as recoveryApi from '../../recovery-api.ts';
@@ -93,7 +93,8 @@ async function rehearseEngine(trial: LiveCluster, live: LiveCluster, engine: Eng
   const disable = () => trial.ask({ ...ENGINE_POST, method: 'DELETE', path: requestPath(`${table}/`, name) });
 
   // The advice for a failure depends on how far the rehearsal got.
-  let advice: Advice = 'if it is an external plugin, add its "plugin_directory" to the file in "drill.seal_file"';
+  let advice: Advice =
+    'if it is an external plugin, add its "plugin_directory" to the file in "drill.seal_file"';
   try {
     await copyPlugin(trial, live, engine);
     await enableEngine(trial, path, mount);

@@ -11,8 +11,9 @@
 // - `engine-trial.ts` rehearses the use of sys/raw in an isolated server first.
 // - `engine-caveats.ts` says how the recovered engine differs from the engine that was disabled.
 
+import { guideLink } from '../../../base/guide.ts';
 import { writeAuditLog } from '../../../base/host-log.ts';
-import { ignoreCodes, SnapshotError, advise, cli, quotedCommand, type Advice } from '../../../errors.ts';
+import { type Advice, advise, cli, ignoreCodes, quotedCommand, SnapshotError } from '../../../errors.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
 import { SINGLE_ROLE_ADVICE } from '../kv.ts';
@@ -25,7 +26,6 @@ import { checkEngineSettings } from './engine-settings.ts';
 import { rehearseEngines } from './engine-trial.ts';
 import { writeEngine } from './write-engine.ts';
 import { INCOMPLETE_INFIX, writeRecords } from './write-records.ts';
-import { guideLink } from '../../../base/guide.ts';
 
 /** These types of engines need no sys/raw: their own API can write everything that they contain. */
 const TYPES_WITHOUT_RAW = ['kv', 'generic', 'transit'];
@@ -54,8 +54,7 @@ export async function mightBeDisabledEngine(
     mountPath.startsWith(`${prefix}${name}${INCOMPLETE_INFIX}`),
   );
   if (leftover) {
-    const advice =
-      advise`unless that recovery is still running, run
+    const advice = advise`unless that recovery is still running, run
         ${quotedCommand(formatDisableCommand(live, leftover))}, then run this again`;
     throw refuse(`${leftover} is from another recovery`, advice);
   }

@@ -3,7 +3,14 @@
 // engines need `write-records.ts`.
 
 import { inParallel } from '../../../base/async/parallel.ts';
-import { formatMessage, ignoreCodes, SnapshotError, toSnapshotError, advise, bareCommand } from '../../../errors.ts';
+import {
+  advise,
+  bareCommand,
+  formatMessage,
+  ignoreCodes,
+  SnapshotError,
+  toSnapshotError,
+} from '../../../errors.ts';
 import type { Recovery } from '../../recovery.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Caveat, Difference } from '../difference.ts';

@@ -12,7 +12,7 @@ import { parseResponse } from '../../../core/vault/errors.ts';
 import { isSafeName, requestPath, singleSegment } from '../../../core/vault/http/request-path.ts';
 import type { VaultRequest } from '../../../core/vault/http/server.ts';
 import { getData, getParsed, type KvAccess } from '../../../core/vault/kv-access.ts';
-import { toSnapshotError, advise, quotedCommand } from '../../../errors.ts';
+import { advise, quotedCommand, toSnapshotError } from '../../../errors.ts';
 import type { Mount } from '../../barrier/mount-table.ts';
 import * as recoveryApi from '../../recovery-api.ts';
 import type { Caveat } from '../difference.ts';

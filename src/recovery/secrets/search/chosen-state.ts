@@ -4,7 +4,7 @@
 
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatTime } from '../../../base/units.ts';
-import { SnapshotError, advise, bareCommand } from '../../../errors.ts';
+import { advise, bareCommand, SnapshotError } from '../../../errors.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { StoredSecret } from '../../barrier/secret-reader.ts';

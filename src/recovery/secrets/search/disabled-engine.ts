@@ -1,5 +1,5 @@
 import { formatCount } from '../../../base/units.ts';
-import { SnapshotError, advise, cli } from '../../../errors.ts';
+import { advise, cli, SnapshotError } from '../../../errors.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import type { Difference } from '../difference.ts';

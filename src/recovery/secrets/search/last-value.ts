@@ -1,7 +1,7 @@
 // An item that Vault no longer serves gets its last value back. The operator rarely knows when it was lost, so the
 // search goes back through the snapshots until it has that value.
 
-import { SnapshotError, type Advice } from '../../../errors.ts';
+import { type Advice, SnapshotError } from '../../../errors.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import type { Difference, ItemPaths } from '../difference.ts';
@@ -97,7 +97,8 @@ export async function explainNotFound(
       path,
       state: gap.error.reworded({ message: `cannot read all snapshots: ${gap.error.message}` }),
     };
-  if (gap) return explain(`not found, but the search is incomplete: ${gap.error.message}`, gap.error.parts.advice);
+  if (gap)
+    return explain(`not found, but the search is incomplete: ${gap.error.message}`, gap.error.parts.advice);
   if (message)
     return explain(message, 'check the path. To search all snapshots, leave out --before and --snapshot');
   return { path, state: 'gone' };

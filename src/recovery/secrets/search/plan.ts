@@ -10,7 +10,7 @@
 // for `recover --versions`.
 
 import { formatTime } from '../../../base/units.ts';
-import { ignoreFailure, advise, bareCommand } from '../../../errors.ts';
+import { advise, bareCommand, ignoreFailure } from '../../../errors.ts';
 import type { SnapshotSelector } from '../../../selection/candidates.ts';
 import { withLatestIntact } from '../../../selection/choose.ts';
 import { OtherNodes } from '../../../selection/other-nodes.ts';

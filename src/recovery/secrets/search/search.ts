@@ -1,7 +1,7 @@
 // Reads the snapshots that a plan needs, and compares what they have with the cluster.
 
 import { toShellWord } from '../../../base/text/shell-word.ts';
-import { SnapshotError, advise, quotedCommand, bareCommand } from '../../../errors.ts';
+import { advise, bareCommand, quotedCommand, SnapshotError } from '../../../errors.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import { TimelineWalk } from '../../../selection/timeline-walk.ts';

@@ -6,7 +6,7 @@ import { toShellWord } from '../../../base/text/shell-word.ts';
 import { BINARY_NAMES } from '../../../core/vault/cluster-facts.ts';
 import { requestPath } from '../../../core/vault/http/request-path.ts';
 import { getData } from '../../../core/vault/kv-access.ts';
-import { ignoreCodes, SnapshotError, advise, bareCommand, joinAdvice } from '../../../errors.ts';
+import { advise, bareCommand, ignoreCodes, joinAdvice, SnapshotError } from '../../../errors.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 
 /** Returns a refusal if the snapshot has this path in another namespace than the one that is selected. */
@@ -30,8 +30,7 @@ export function findNamespaceMismatch(
   });
   return new SnapshotError('refused', `was in the namespace ${names.join('/')}`, {
     subject: path,
-    advice:
-      advise`create the namespace if it is missing: ${joinAdvice(commands, '; ')}.
+    advice: advise`create the namespace if it is missing: ${joinAdvice(commands, '; ')}.
       Then write ${formatArguments(fullPath, storedNamespace)}`,
   });
 }

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { toShellWord } from '../../../base/text/shell-word.ts';
-import { SnapshotError, advise, bareCommand } from '../../../errors.ts';
+import { advise, bareCommand, SnapshotError } from '../../../errors.ts';
 import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { Difference } from '../difference.ts';
 import * as kv from '../kv.ts';

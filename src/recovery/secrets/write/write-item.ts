@@ -9,7 +9,15 @@
 import type { Fields } from '../../../base/fields.ts';
 import { poll } from '../../../base/time/clock.ts';
 import { formatTime, MINUTE_MS } from '../../../base/units.ts';
-import { formatMessage, SnapshotError, toSnapshotError, advise, cli, quotedCommand, type Advice } from '../../../errors.ts';
+import {
+  type Advice,
+  advise,
+  cli,
+  formatMessage,
+  quotedCommand,
+  SnapshotError,
+  toSnapshotError,
+} from '../../../errors.ts';
 import type { Caveat } from '../difference.ts';
 import * as kv from '../kv.ts';
 import type { LiveCluster } from '../live-cluster.ts';

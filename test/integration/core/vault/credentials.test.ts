@@ -1,7 +1,6 @@
 // Tests on a real server that the client finds out when its credentials will stop working. Only the client's
 // clock is moved, so a credential "expires" for the client while the server still accepts it.
 
-import { advise, policyRule } from '../../../../src/errors.ts';
 import { randomUUID } from 'node:crypto';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,6 +15,7 @@ import {
   toCredentialError,
 } from '../../../../src/core/vault/auth/expiry.ts';
 import type { VaultSettings } from '../../../../src/core/vault/vault.ts';
+import { advise, policyRule } from '../../../../src/errors.ts';
 import { ShiftedClock } from '../../../support/fakes/shifted-clock.ts';
 import { sharedVault } from '../../../support/fixtures/program-fixture.ts';
 import {

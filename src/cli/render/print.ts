@@ -94,7 +94,8 @@ function screenOf(host: Host, isTerminal: boolean): Screen {
 function renderFix(label: string, fix: Advice, { width, configFlag }: Screen): readonly string[] {
   const addConfig = (command: string) => {
     const [program, ...words] = command.split(' ');
-    return !configFlag || words.includes('--config') ? command : [program, configFlag, ...words].join(' ');
+    const hasConfig = words.some((word) => /^'?--config(=|$)/.test(word));
+    return !configFlag || hasConfig ? command : [program, configFlag, ...words].join(' ');
   };
   return wrapText(label, toOneLineParts(editOwnCommands(fix, addConfig)), width);
 }

@@ -2,7 +2,7 @@ import { bech32 } from '@scure/base';
 import * as v from 'valibot';
 import { isRecord } from '../../base/fields.ts';
 import type { SecretSource } from '../../base/secret.ts';
-import { type Advice, SnapshotError } from '../../errors.ts';
+import { type Advice, advise, cli, SnapshotError } from '../../errors.ts';
 import type { OpenSecret } from '../secret-reference.ts';
 import { fieldWithRule, LineSchema, parseObject } from './objects.ts';
 
@@ -78,6 +78,6 @@ function validateKeys(keys: readonly string[]): readonly string[] {
   if (invalidIndex < 0) return prefixes;
   throw makeError(
     `key ${invalidIndex + 1} is invalid`,
-    'copy the complete key from the output of "vault-snapshotd keygen"',
+    advise`copy the complete key from the output of ${cli('keygen')}`,
   );
 }

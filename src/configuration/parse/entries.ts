@@ -157,7 +157,8 @@ function rejectOtherProgramsFile(file: unknown, path: string): void {
   for (const [key, program] of Object.entries(OTHER_PROGRAMS_KEYS)) {
     if (isRecord(file) && key in file)
       throw invalidConfiguration([
-        `${path}: "${key}": this is a configuration for ${program}: ${linkTo('docs/moving-over.md')} shows how to convert it`,
+        `${path}: "${key}": this is a configuration for ${program}: ` +
+          `${linkTo('docs/moving-over.md')} shows how to convert it`,
       ]);
   }
 }

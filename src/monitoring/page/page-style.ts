@@ -20,7 +20,9 @@ body {
   font: 1rem/1.45 system-ui, "Segoe UI", Roboto, "Helvetica Neue", "Liberation Sans", Arial, sans-serif;
   font-variant-numeric: tabular-nums; overflow-wrap: anywhere; -webkit-text-size-adjust: 100%;
 }
-small, dt, header p, footer, thead th, .none, .legend, .guide { color: var(--dim); font-size: .8125rem; font-weight: 400; }
+small, dt, header p, footer, thead th, .none, .legend, .guide {
+  color: var(--dim); font-size: .8125rem; font-weight: 400;
+}
 header {
   display: flex; flex-wrap: wrap; justify-content: space-between; gap: .25rem 1.5rem; align-items: baseline;
   padding: 1rem 0;
@@ -63,7 +65,7 @@ code {
   font: .875rem/1.45 ui-monospace, Menlo, Consolas, "Liberation Mono", monospace;
   white-space: pre-wrap; -webkit-user-select: all; user-select: all;
 }
-code span { display: inline-block; max-width: 100%; }
+.whole { display: inline-block; max-width: 100%; }
 a { color: inherit; }
 .guide { margin-top: .35rem; }
 

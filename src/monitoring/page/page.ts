@@ -82,20 +82,23 @@ ${guide && html`<p class="guide">Guide: ${renderLink(guide, describeLink(guide))
 
 function renderFix(parts: readonly TextPart[]): readonly Markup[] {
   return toBlockLayout(parts).map((part) => {
-    if (isCode(part)) return renderCode(part.text);
+    if (isCode(part)) return html`<code>${renderWords(part.text)}</code>`;
     return part.type === 'guide' ? renderLink(part.text, part.text) : html`<bdi>${part.text}</bdi>`;
   });
 }
 
 /** Each word has its own element, because a browser would otherwise break the line after a hyphen. */
-function renderCode(code: string): Markup {
-  const words = code.split(' ').map((word, index) => html`${index > 0 ? ' ' : ''}<span>${word}</span>`);
-  return html`<code>${words}</code>`;
+function renderWords(text: string): readonly Markup[] {
+  return text
+    .split(' ')
+    .map((word, index) => html`${index > 0 ? ' ' : ''}<span class="whole">${word}</span>`);
 }
 
 /** A browser cannot open an installed file, so its path is only named. */
 function renderLink(link: string, label: string): Markup {
-  return link.startsWith('https://') ? html`<a href="${link}" rel="noreferrer">${label}</a>` : html`${label}`;
+  return link.startsWith('https://')
+    ? html`<a href="${link}" rel="noreferrer">${label}</a>`
+    : html`${renderWords(label)}`;
 }
 
 function renderDestinations(summary: ClusterSummary, now: Date): Markup {

@@ -174,7 +174,10 @@ fix: set the path with --config FILE, or generate a configuration with "vault-sn
 
 it('only recommends commands and flags that exist', async () => {
   const texts = [...readSources('src')].map(([, text]) => withoutComments(text)).join('\n');
-  const commands = [...texts.matchAll(/"vault-snapshotd (?!help\b|complete\b)([a-z-]+)([^"]*)"/g)];
+  const commands = [
+    ...texts.matchAll(/"vault-snapshotd (?!help\b|complete\b)([a-z-]+)([^"]*)"/g),
+    ...texts.matchAll(/\bcli\(['`](?!help\b)([a-z-]+)([^'`]*)['`]/g),
+  ];
   expect(commands.length).toBeGreaterThan(10);
 
   for (const [text, name = '', rest = ''] of commands) {

@@ -157,7 +157,9 @@ describe('the status page', () => {
 
   it('shows a command as code that one click selects, and only wraps it between words', async () => {
     const jobs = { snapshot: exampleJob({ errors: { s3: ACCESS_DENIED } }) };
-    const { page } = await openStatusPage([exampleState({ supervisor: 'systemd', jobs })]);
+    const { page } = await openStatusPage([
+      exampleState({ supervisor: 'systemd', destinations: [exampleDestination('s3')], jobs }),
+    ]);
     await page.resize(260, 740);
     const script = `(() => {
       const code = [...document.querySelectorAll('code')].at(-1);

@@ -121,6 +121,17 @@ describe('a command in a fix', () => {
     expect(host.stdout).toContain('  vault-snapshotd keygen\n');
   });
 
+  it('gets no second --config', () => {
+    const argv = ['list', '--config=a.json'];
+    const host = new FakeHost({ argv, env: { NO_COLOR: '1' }, isStdoutTerminal: true, columns: () => 80 });
+    printResult(
+      { rows: [], problems: [{ message: 'broken', fix: cli('list --config=a.json') }] },
+      false,
+      host,
+    );
+    expect(host.stdout).toContain('  vault-snapshotd list --config=a.json\n');
+  });
+
   it('is not found in a string, which can come from a server', () => {
     const text = 'run "sudo rm -r /"';
     expect(print({ problems: [{ message: text, fix: advise`${text} or ${cli('list')}` }] }, 80)).toEqual([

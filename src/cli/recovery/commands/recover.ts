@@ -216,7 +216,9 @@ async function checkBeforeKeys(
   // The search asks about this gap later, but the operator might want to close it before calling the key holders.
   const [gap] = [...sources.walk.listSkipped(snapshot), ...sources.walk.timeline.blindSpots];
   if (gap)
-    recovery.print(advise`${snapshot.name}: might be outdated, so before you enter the keys: ${adviseOnGap(gap)}`);
+    recovery.print(
+      advise`${snapshot.name}: might be outdated, so before you enter the keys: ${adviseOnGap(gap)}`,
+    );
   if (!context.flags.dryRun) await checkCanWrite(recovery, live, scope, context);
   // `claim` is the snapshot's manifest, signed or not. Without a manifest, the snapshot's cluster ID can only
   // be read with the unseal keys. Then assume that the snapshot is from the running cluster. The ID is

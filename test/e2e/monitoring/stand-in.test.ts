@@ -70,7 +70,7 @@ describe("while the leader's daemon is stopped, a standby", () => {
         level: 'attention',
         message: "the leader's daemon stores no snapshots, so b stands in",
         fix: expect.stringMatching(
-          /on the leader \(https:\/\/10\.0\.0\.1:8200\).*"vault-snapshotd snapshot" there/,
+          /on the leader \(https:\/\/10\.0\.0\.1:8200\).*snapshot --cluster prod" there$/,
         ),
       },
     ]);

@@ -77,6 +77,11 @@ export function writesLog({ name, flags, host }: Pick<CommandContext, 'name' | '
   return name === 'daemon' && (flags.json === true || !host.isStdoutTerminal || !host.isStderrTerminal);
 }
 
+/** Whether the result is printed as text in a terminal. A pipe and `--json` get each field by itself. */
+export function printsToTerminal({ flags, host }: Pick<CommandContext, 'flags' | 'host'>): boolean {
+  return host.isStdoutTerminal && !flags.json;
+}
+
 /** What each file in `commands/` and `recovery/commands/` exports. */
 export interface CommandFile {
   /** Runs the command. Returns its result, or only an exit code if there is nothing to print. */

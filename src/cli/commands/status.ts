@@ -15,7 +15,11 @@ export async function run(context: CommandContext): Promise<Result> {
   const results = clusters.map(({ key, destinations, problems }) =>
     withCluster(key, { rows: destinations.map((row) => ({ ...row })), problems }),
   );
-  return { ...mergeResults(results), summary: [...summarize(status, clusters), ...noteLogOnly(clusters)] };
+  return {
+    ...mergeResults(results),
+    extraColumns: ['bytes', 'location'],
+    summary: [...summarize(status, clusters), ...noteLogOnly(clusters)],
+  };
 }
 
 /** Returns one line for all clusters whose alerts nobody might get. */

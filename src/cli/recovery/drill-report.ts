@@ -12,5 +12,5 @@ export function describeDrillReport({ restored, totalSeconds, problems }: DrillR
     ...restored.findings,
     seconds: totalSeconds,
   };
-  return { rows: [row], problems };
+  return { rows: [row], extraColumns: ['server', 'canary', 'name'], problems };
 }

@@ -29,7 +29,8 @@ interface Screen {
 export function printResult({ otherProblems = [], ...result }: Result, isJson: boolean, host: Host): void {
   if (isJson) {
     const problems = [...result.problems, ...otherProblems];
-    host.out(`${toPrintableJson(JSON.stringify({ ...result, problems, exit_code: exitCodeOf(result) }))}\n`);
+    const json = { ...result, extraColumns: undefined, problems, exit_code: exitCodeOf(result) };
+    host.out(`${toPrintableJson(JSON.stringify(json))}\n`);
     return;
   }
   // Without its code, a problem is printed as a note, so that nobody thinks that the command has failed.
@@ -86,12 +87,12 @@ function renderFix(label: string, fix: string, { width, configFlag }: Screen): r
   return wrapText(label, toOneLine(text), width);
 }
 
-function renderResult({ summary = [], rows, problems }: Result, screen: Screen, now: Date): string {
+function renderResult({ summary = [], problems, ...table }: Result, screen: Screen, now: Date): string {
   const { width, paint } = screen;
   const notes = problems.map((note) => renderNote(note, screen, now));
   const sections = [
     summary.flatMap((line) => renderSummaryLine(toOneLine(line), width)),
-    renderRows(rows, width, now, (header) => paint('bold', header)),
+    renderRows(table, width, now, (header) => paint('bold', header)),
     // Wrapped notes are paragraphs, which need an empty line between them.
     ...(width === UNLIMITED_WIDTH ? [notes.flat()] : notes),
   ];

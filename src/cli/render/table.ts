@@ -1,149 +1,131 @@
-// Lays out the rows of a result. No value is ever left out. A table that is too wide gets the first of these
-// layouts that suits it:
+// Lays out the rows of a result. Each command has columns that fit a terminal of 80 characters, and its extra
+// columns are added where there is room. A long path takes its own line, and the last column wraps:
 //
-// 1. If the last column has sentences, they wrap inside that column.
-// 2. A single row becomes a list, with one field on each line.
-// 3. Columns that are mostly the same move below the table, and a row that differs says so in a second line:
+//   PATH            IN VAULT  RESULT
+//   secret/team/db  missing   recoverable
+//   secret/platform/production/eu-central-1/payments/database/primary
+//                   deleted   recoverable
 //
-//      TAKEN              NAME                                    SIZE
-//      2026-12-22 18:27Z  raft_snapshot-1797964039635417281.snap  72.7 kB
-//        kept until: 2027-03-22 18:27Z
-//      2026-12-22 17:27Z  raft_snapshot-1797960439635417281.snap  71.9 kB
-//
-//      STATE in all rows: verified
-//
-// 4. The columns that do not fit move to a second line of each row.
+// A row that is still too wide, such as the details of one file, becomes a list of its fields. A pipe has room for
+// all columns.
 
 import stringWidth from 'string-width';
-import type { Row } from '../result.ts';
+import { toOneLine } from '../../base/text/one-line.ts';
+import type { Result, Row } from '../result.ts';
 import { EMPTY_CELL, formatCell } from './format-cell.ts';
 import { padToWidth, wrapText } from './wrap.ts';
 
 interface Column {
-  readonly label: string;
+  readonly field: string;
   readonly cells: readonly string[];
   readonly width: number;
 }
 
-/** A column that is printed outside of the table. Only the cells that differ from `usual` get a line. */
-interface MovedColumn extends Column {
-  readonly usual: string;
-}
-
 /** If a row has more fields than this, each row is printed as a list, however wide the terminal is. */
 const MAX_TABLE_COLUMNS = 10;
-/** Sentences are hard to read in a narrower column. */
-const MIN_SENTENCE_WIDTH = 30;
+/** The last column does not wrap in less room than a time needs. */
+const MIN_WRAPPED_WIDTH = 17;
+const PATH_FIELDS = ['path', 'where'];
 const SEPARATOR = '  ';
 
 export function renderRows(
-  rows: readonly Row[],
+  { rows, extraColumns = [] }: Pick<Result, 'rows' | 'extraColumns'>,
   width: number,
   now: Date,
   paintHeader: (text: string) => string,
 ): readonly string[] {
-  if (rows.some((row) => Object.keys(row).length > MAX_TABLE_COLUMNS))
+  const all = toColumns(rows, now);
+  if (all.length === 0) return [];
+  const columns = chooseColumns(all, extraColumns, width);
+  const hasFewFields = rows.every((row) => Object.keys(row).length <= MAX_TABLE_COLUMNS);
+  if (hasFewFields && fits(columns, width)) return renderTable(columns, rows, width, paintHeader);
+  if (!hasFewFields || all[0]!.field !== 'cluster')
     return rows.flatMap((row) => ['', ...renderList(toColumns([row], now), width)]).slice(1);
 
-  const columns = toColumns(rows, now);
-  if (columns.length === 0) return [];
-  if (widthOf(columns) <= width || canWrapLastColumn(columns, width))
-    return renderTable(columns, [], width, paintHeader);
-  if (rows.length === 1) return renderList(columns, width);
-
-  const withUsual = columns.slice(1).flatMap(findUsualCell);
-  const varied = columns.filter(({ label }) => !withUsual.some((column) => column.label === label));
-  const isEnough = widthOf(varied) <= width;
-  // The columns with the most exceptions get the remaining room, because each exception takes a line.
-  const movable = isEnough
-    ? withUsual.toSorted((a, b) => countExceptions(b) - countExceptions(a))
-    : columns.slice(1).map((column) => ({ ...column, usual: EMPTY_CELL }));
-
-  const shown = isEnough ? varied : columns.slice(0, 1);
-  const moved: MovedColumn[] = [];
-  for (const column of movable) {
-    if (widthOf([...shown, column]) <= width) shown.push(column);
-    else moved.push(column);
-  }
-  const labels = columns.map(({ label }) => label);
-  const byPosition = (a: Column, b: Column) => labels.indexOf(a.label) - labels.indexOf(b.label);
-  return renderTable(shown.sort(byPosition), moved.sort(byPosition), width, paintHeader);
+  // There is no room for the column with the cluster's name, so each cluster gets its own table.
+  const tables = [...Map.groupBy(rows, ({ cluster }) => cluster)].flatMap(([name, ofCluster]) => {
+    const table = { rows: ofCluster.map(({ cluster: _, ...row }) => row), extraColumns };
+    return ['', `${formatCell('cluster', name, now)}:`, ...renderRows(table, width, now, paintHeader)];
+  });
+  return tables.slice(1);
 }
 
 /** Returns the columns that have a value in any row. */
 function toColumns(rows: readonly Row[], now: Date): readonly Column[] {
-  const columns: Column[] = [];
-  for (const field of new Set(rows.flatMap((row) => Object.keys(row)))) {
-    const cells = rows.map((row) => formatCell(field, row[field], now));
-    if (cells.every((cell) => cell === EMPTY_CELL)) continue;
-    let width = field.length;
-    for (const cell of cells) width = Math.max(width, stringWidth(cell));
-    columns.push({ label: field.replaceAll('_', ' '), cells, width });
-  }
-  return columns;
+  return [...new Set(rows.flatMap((row) => Object.keys(row)))]
+    .map((field) => ({ field, cells: rows.map((row) => formatCell(field, row[field], now)) }))
+    .filter(({ cells }) => cells.some((cell) => cell !== EMPTY_CELL))
+    .map(({ field, cells }) => ({ field, cells, width: widestOf(field, cells) }));
+}
+
+/** Narrows a column of paths until the fixed columns fit, then adds as many extra columns as there is room for. */
+function chooseColumns(all: readonly Column[], extra: readonly string[], width: number): readonly Column[] {
+  const without = (fields: readonly string[], columns: readonly Column[]) =>
+    columns.filter(({ field }) => !fields.includes(field));
+  const excess = widthOf(without(extra, all)) - width;
+  const narrowed = all.map((column) => {
+    if (excess <= 0 || !PATH_FIELDS.includes(column.field)) return column;
+    const shortPaths = column.cells.filter((cell) => stringWidth(cell) <= column.width - excess);
+    return { ...column, width: widestOf(column.field, shortPaths) };
+  });
+  let count = extra.length;
+  while (count > 0 && widthOf(without(extra.slice(count), narrowed)) > width) count--;
+  return without(extra.slice(count), narrowed);
+}
+
+function widestOf(header: string, cells: readonly string[]): number {
+  return cells.reduce((widest, cell) => Math.max(widest, stringWidth(cell)), header.length);
 }
 
 function widthOf(columns: readonly Column[]): number {
   return columns.reduce((sum, { width }) => sum + width + SEPARATOR.length, -SEPARATOR.length);
 }
 
-function canWrapLastColumn(columns: readonly Column[], width: number): boolean {
-  const room = width - widthOf(columns.slice(0, -1)) - SEPARATOR.length;
-  return room >= MIN_SENTENCE_WIDTH && columns.at(-1)!.cells.some((cell) => cell.includes(' '));
-}
-
-/** Returns the column with the value that most of its cells have, or nothing if there is no such value. */
-function findUsualCell(column: Column): readonly MovedColumn[] {
-  const half = column.cells.length / 2;
-  for (const [usual, { length }] of Map.groupBy(column.cells, (cell) => cell))
-    if (length > half || (length === half && usual === EMPTY_CELL)) return [{ ...column, usual }];
-  return [];
-}
-
-function countExceptions({ cells, usual }: MovedColumn): number {
-  return cells.filter((cell) => cell !== usual).length;
+function fits(columns: readonly Column[], width: number): boolean {
+  const last = columns.at(-1)!;
+  const room = width - widthOf(columns) + last.width;
+  return room >= last.width || (room >= MIN_WRAPPED_WIDTH && last.cells.some((cell) => cell.includes(' ')));
 }
 
 function renderTable(
-  shown: readonly Column[],
-  moved: readonly MovedColumn[],
+  columns: readonly Column[],
+  rows: readonly Row[],
   width: number,
   paintHeader: (text: string) => string,
 ): readonly string[] {
-  const leading = shown.slice(0, -1);
-  const last = shown.at(-1)!;
-  const joinLeading = (textOf: (column: Column) => string) =>
-    leading.map((column) => `${padToWidth(textOf(column), column.width)}${SEPARATOR}`).join('');
-
-  const lines = [paintHeader(`${joinLeading(({ label }) => label)}${last.label}`.toUpperCase())];
-  for (const [index, cell] of last.cells.entries()) {
-    const start = joinLeading(({ cells }) => cells[index]!);
-    lines.push(...wrapText(start, cell, width).map((line) => line.trimEnd()));
-    lines.push(...renderExceptions(moved, index, width));
-  }
-  const shared = moved.filter(({ usual }) => usual !== EMPTY_CELL);
-  if (shared.length > 0) lines.push('');
-  for (const column of shared) {
-    const rows = countExceptions(column) === 0 ? 'in all rows' : 'unless noted';
-    lines.push(...wrapText(`${paintHeader(column.label.toUpperCase())} ${rows}: `, column.usual, width));
+  const header = columns.map((column) => labelOf(column).toUpperCase().padEnd(column.width)).join(SEPARATOR);
+  const lines = [paintHeader(header.trimEnd())];
+  const last = columns.at(-1)!;
+  for (const [index, row] of rows.entries()) {
+    let start = '';
+    for (const column of columns.slice(0, -1)) {
+      const cell = column.cells[index]!;
+      if (stringWidth(cell) <= column.width) start += `${padToWidth(cell, column.width)}${SEPARATOR}`;
+      else {
+        lines.push(`${start}${cell}`);
+        start = ' '.repeat(stringWidth(start) + column.width + SEPARATOR.length);
+      }
+    }
+    // If a list does not fit, each of its items begins a line.
+    const cell = last.cells[index]!;
+    const value = row[last.field];
+    const isSplit = Array.isArray(value) && value.length > 1 && stringWidth(`${start}${cell}`) > width;
+    for (const text of isSplit ? value.map((item) => toOneLine(String(item))) : [cell]) {
+      lines.push(...wrapText(start, text, width).map((line) => line.trimEnd()));
+      start = ' '.repeat(stringWidth(start));
+    }
   }
   return lines;
 }
 
-/** Returns the lines below a row, with the values of its moved columns. */
-function renderExceptions(moved: readonly MovedColumn[], index: number, width: number): readonly string[] {
-  const fields = moved
-    .filter(({ cells, usual }) => cells[index] !== usual)
-    .map(({ label, cells }) => ({ label: `${SEPARATOR}${label}: `, text: cells[index]! }));
-  const joined = fields.map(({ label, text }) => `${label}${text}`).join(' ');
-  if (fields.length > 1 && stringWidth(joined) <= width) return [joined];
-  return fields.flatMap(({ label, text }) => wrapText(label, text, width));
-}
-
 /** Prints the only row of these columns. */
 function renderList(columns: readonly Column[], width: number): readonly string[] {
-  const labelWidth = Math.max(...columns.map(({ label }) => label.length));
-  return columns.flatMap(({ label, cells }) =>
-    wrapText(`${label.padEnd(labelWidth)}${SEPARATOR}`, cells[0]!, width),
+  const labelWidth = Math.max(...columns.map(({ field }) => field.length));
+  return columns.flatMap((column) =>
+    wrapText(`${labelOf(column).padEnd(labelWidth)}${SEPARATOR}`, column.cells[0]!, width),
   );
+}
+
+function labelOf({ field }: Column): string {
+  return field.replaceAll('_', ' ');
 }

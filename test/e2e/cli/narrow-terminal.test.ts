@@ -26,7 +26,7 @@ it('fits each command into 80 columns, and shows until when a snapshot is pinned
   await host.takeSnapshots(3);
 
   const pinned = (await show('snapshot', '--keep', '90d')).join('\n');
-  const [, until = 'no pin'] = /^kept until +(.+)$/m.exec(pinned) ?? [];
+  const [, until = 'no pin'] = / KEPT UNTIL\n.* (\S+ \S+Z)$/m.exec(pinned) ?? [];
   expect((await show('list')).join('\n')).toContain(until);
   for (const command of ['verify --all', 'check', 'prune --dry-run', 'report', 'watch --once', 'status'])
     await show(...command.split(' '));

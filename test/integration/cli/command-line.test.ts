@@ -94,7 +94,7 @@ it.each([
 ])('accepts a time as tables show it, or in ISO 8601: %s', async (time) => {
   const fixture = await createCliFixture();
   const { stdout } = await fixture.call(['report', '--since', time]);
-  expect(stdout).toMatch(/^since 2026-01-02 03:04:00Z/);
+  expect(stdout).toMatch(/^Period: 2026-01-02 03:04:00Z to /m);
 });
 
 it.each([

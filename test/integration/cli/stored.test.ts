@@ -37,6 +37,13 @@ async function breakDestination({ folderOf }: CliFixture, destination: string): 
   await writeFile(folderOf(destination), '');
 }
 
+/** Returns the lines of the table that a command prints in a terminal with 80 columns. */
+async function showTable(fixture: CliFixture, ...argv: readonly string[]): Promise<readonly string[]> {
+  const { stdout } = await fixture.call(argv, { isStdoutTerminal: true, columns: () => 80 });
+  const sections = normalizeOutput(stdout).trimEnd().split('\n\n');
+  return sections.find((section) => /^[A-Z]+ {2}[A-Z]+ /.test(section))?.split('\n') ?? [];
+}
+
 describe('list', () => {
   it('shows each snapshot once, latest first, with its copies and problems', async () => {
     const fixture = await createCliFixture({ destinations: ['a', 'b'] });
@@ -60,6 +67,16 @@ describe('list', () => {
     ]);
     expect({ code, stderr }).toEqual({ code: 65, stderr: '' });
     expect((await fixture.call(['list', '--destination', 'a'])).code).toBe(0);
+    expect(await showTable(fixture, 'list')).toEqual([
+      'TAKEN  NAME  STATE',
+      'TIME  SNAPSHOT-0h.snap  verified',
+      'TIME  SNAPSHOT-1h.snap  verified',
+      '  before a restore',
+      'TIME  SNAPSHOT-2h.snap  verified',
+      '  missing at b',
+      'TIME  SNAPSHOT-3h.snap  verified at a',
+      '  damaged at b',
+    ]);
   });
 
   it('distinguishes empty destinations from unreadable ones', async () => {
@@ -417,6 +434,24 @@ describe('prune', () => {
   });
 });
 
+it('fits the tables of "verify" and "prune" into 80 columns', async () => {
+  const fixture = await createCliFixture({
+    settings: { addr: (await startFakeLeader()).address },
+    destinationSettings: { retain: 1 },
+  });
+  for (const hours of [0, 1]) await fixture.put(hours);
+  expect(await showTable(fixture, 'verify')).toEqual([
+    'NAME  AT  RESULT  TAKEN',
+    'SNAPSHOT-0h.snap  local  intact  TIME',
+  ]);
+  expect(await showTable(fixture, 'prune', '--dry-run')).toEqual([
+    'NAME  AT  RESULT',
+    'SNAPSHOT-0h.snap  local  kept: last 1, the latest verified',
+    '  one',
+    'SNAPSHOT-1h.snap  local  would be deleted',
+  ]);
+});
+
 describe('report', () => {
   const drillRecord = (hoursAgo: number, changes: object) => ({
     at: timeHoursAgo(hoursAgo).toISOString(),
@@ -468,7 +503,9 @@ describe('report', () => {
     });
     const { code, stdout } = await fixture.call(['report']);
     expect(normalizeOutput(stdout).split('\n')).toEqual([
-      expect.stringMatching(/^since .*: 1 restored snapshot, 1 gap between snapshots$/),
+      'Backup report for the cluster prod',
+      'Period: TIME to TIME',
+      'Result: 2 restore drills, 1 restored snapshot, 1 gap between snapshots',
       '',
       expect.stringContaining('AT  EVENT  RESULT  SECONDS  HOST'),
       expect.stringMatching(/restore drill {2}accepted, not opened {2}9 {2}vault-1 \(node of the cluster\)/),
@@ -477,6 +514,32 @@ describe('report', () => {
       '',
     ]);
     expect(code).toBe(0);
+    expect(await showTable(fixture, 'report')).toEqual([
+      'AT  EVENT  DURATION  RESULT',
+      'TIME  restore drill  9 s  accepted, not opened',
+      '  on vault-1 (node of the cluster)',
+      'TIME  no snapshots  5 h  until TIME',
+      'TIME  restore drill  9 s  restored and read, on drills-1',
+    ]);
+    expect(await runJson(fixture, 'report')).toMatchObject({
+      summary: [expect.stringMatching(/^since .*: 1 restored snapshot, 1 gap between snapshots$/)],
+    });
+  });
+
+  it('names each cluster in its heading', async () => {
+    const fixture = await createCliFixture({ destinations: ['bank', 'shop'] });
+    for (const name of ['bank', 'shop']) await fixture.configureCluster(name, { addr: `http://${name}:1` });
+    await fixture.put(5, { at: ['bank'] });
+    expect(
+      normalizeOutput((await fixture.call(['report'])).stdout)
+        .split('\n')
+        .slice(0, 4),
+    ).toEqual([
+      'Backup report for 2 clusters',
+      'Period: TIME to TIME',
+      'bank: 0 restore drills, 0 restored snapshots, 1 gap between snapshots',
+      'shop: 0 restore drills, 0 restored snapshots, 0 gaps between snapshots',
+    ]);
   });
 
   it('shows how long there have been no snapshots', async () => {

@@ -100,9 +100,9 @@ export class ReadmeHost {
   }
 
   /** Starts the command as the user, in a terminal. */
-  openTerminal(command: string): Terminal {
+  openTerminal(command: string, columns?: number): Terminal {
     const args = this.system.nsenterArguments(['runuser', '-u', USER, '--', 'sh', '-c', command]);
-    return new Terminal(['nsenter', ...args], { PATH: '/usr/sbin:/usr/bin' });
+    return new Terminal(['nsenter', ...args], { PATH: '/usr/sbin:/usr/bin' }, columns);
   }
 
   async #addUser(): Promise<void> {

@@ -217,7 +217,7 @@ async function expectRecoveryToWork(host: ReadmeHost): Promise<void> {
   const { commands, shown } = blocksOf(README).find((block) =>
     block.commands.startsWith('sudo vault-snapshotd recover'),
   )!;
-  const terminal = host.openTerminal(commands);
+  const terminal = host.openTerminal(commands, 80);
   await terminal.until('Your Vault token: ');
   terminal.type(`${token}\n`);
   for (const key of host.unsealKeys) {

@@ -148,38 +148,68 @@ describe('a table', () => {
     expect(print({ rows: [{ [field]: time }] }, PIPE)[1]).toBe(expected);
   });
 
-  const snapshots: readonly Row[] = [4, 3, 2, 1].map((hour) => ({
-    taken: `2026-12-23T0${hour}:00:00.000Z`,
-    name: `raft_snapshot-179796403963541728${hour}.snap`,
-    state: hour === 2 ? ['verified at local', 'damaged at aws'] : 'verified',
+  const name = 'raft_snapshot-1797964039635417281.snap';
+  const snapshot: Row = {
+    taken: '2026-12-23T04:00:00.000Z',
+    name,
+    state: 'verified',
     at: ['local', 'aws'],
-    size: 72_000 + hour * 100,
-    index: 1_000_000 + hour,
-    kept_until: hour === 3 ? '2027-03-23T03:00:00.000Z' : undefined,
-  }));
+    size: 72_400,
+  };
+  const extraColumns = ['size', 'at'];
 
-  it('states once what most rows share, and shows the exceptions below their rows', () => {
-    expect(print({ rows: snapshots }, 80)).toEqual([
-      'TAKEN              NAME                                    SIZE     INDEX',
-      '2026-12-23 04:00Z  raft_snapshot-1797964039635417284.snap  72.4 kB  1000004',
-      '2026-12-23 03:00Z  raft_snapshot-1797964039635417283.snap  72.3 kB  1000003',
-      '  kept until: 2027-03-23 03:00Z',
-      '2026-12-23 02:00Z  raft_snapshot-1797964039635417282.snap  72.2 kB  1000002',
-      '  state: verified at local, damaged at aws',
-      '2026-12-23 01:00Z  raft_snapshot-1797964039635417281.snap  72.1 kB  1000001',
-      '',
-      'STATE unless noted: verified',
-      'AT in all rows: local, aws',
+  it.each([
+    [70, 'TAKEN NAME STATE'],
+    [80, 'TAKEN NAME STATE SIZE'],
+    [88, 'TAKEN NAME STATE AT SIZE'],
+    [PIPE, 'TAKEN NAME STATE AT SIZE'],
+  ])('adds the extra columns that fit a width of %i, and says nothing about the others', (width, header) => {
+    const lines = print({ rows: [snapshot, snapshot], extraColumns }, width);
+    expect(lines[0]?.replaceAll(/ +/g, ' ')).toBe(header);
+    expect(lines).toHaveLength(3);
+  });
+
+  it('has all fields in JSON, and nothing about the columns', () => {
+    const host = createHost(80);
+    printResult({ rows: [snapshot], extraColumns, problems: [] }, true, host);
+    expect(JSON.parse(host.stdout)).toEqual({ rows: [snapshot], problems: [], exit_code: 0 });
+  });
+
+  it('gives a long path its own line', () => {
+    const paths = ['secret/db', 'secret/platform/payments/database'];
+    expect(print({ rows: paths.map((path) => ({ path, result: 'recoverable' })) }, 40)).toEqual([
+      'PATH       RESULT',
+      'secret/db  recoverable',
+      'secret/platform/payments/database',
+      '           recoverable',
     ]);
   });
 
-  it('fits every width, and loses no value', () => {
-    const wordsOf = (lines: readonly string[]) => new Set(lines.join(' ').match(/[^\s:,]{2,}/g));
-    const values = wordsOf(print({ rows: snapshots }, PIPE).slice(1));
+  const damaged: Row = { ...snapshot, state: ['verified at local', 'damaged at aws'] };
+
+  it('gives each cluster its own table if there is no room for its name', () => {
+    const rows = [
+      { cluster: 'payments', ...damaged },
+      { cluster: 'shop', ...snapshot },
+    ];
+    expect(print({ rows, extraColumns }, 80)).toEqual([
+      'payments:',
+      'TAKEN              NAME                                    STATE',
+      `2026-12-23 04:00Z  ${name}  verified at local`,
+      '                                                           damaged at aws',
+      '',
+      'shop:',
+      'TAKEN              NAME                                    STATE     SIZE',
+      `2026-12-23 04:00Z  ${name}  verified  72.4 kB`,
+    ]);
+  });
+
+  it('fits every width, and loses no value of a fixed column', () => {
     for (let columns = 40; columns <= 160; columns++) {
-      const lines = print({ rows: snapshots }, columns);
+      const lines = print({ rows: [snapshot, damaged], extraColumns }, columns);
       expect(lines.filter(({ length }) => length > columns)).toEqual([]);
-      expect([...wordsOf(lines)]).toEqual(expect.arrayContaining([...values]));
+      for (const value of ['2026-12-23 04:00Z', name, 'verified at local', 'damaged at aws'])
+        expect(lines.join('\n')).toContain(value);
     }
   });
 

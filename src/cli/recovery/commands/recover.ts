@@ -310,6 +310,12 @@ async function showVersions({ loaded, requests, leader, context }: RecoverComman
   return {
     summary: missing.map(([path, since]) => `${path}: missing since ${formatTime(since)}`),
     rows: versions.map((version) => ({ ...version })),
+    // Without `written`, only `last_seen` says how old a value is.
+    extraColumns: [
+      ...(versions.some(({ written }) => written) ? ['last_seen'] : []),
+      'first_seen',
+      'snapshots',
+    ],
     problems: [...gapNotes, ...notFound.map(toNotFoundNote)],
   };
 }
@@ -383,6 +389,8 @@ function describeDifferences(
   return {
     summary,
     rows: shown.map((difference) => toRow(difference, outcomes.get(difference.path))),
+    // Without a version, only the snapshot's time says how old a value is.
+    extraColumns: shown.some(({ version }) => version) ? ['version', 'snapshot'] : [],
     problems: shown.flatMap((difference) => toNotes(difference, outcomes.get(difference.path))),
   };
 }

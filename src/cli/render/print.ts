@@ -42,7 +42,8 @@ export function printResult({ otherProblems = [], ...result }: Result, isJson: b
       ...note,
       ...toFixFields(note.fix),
     }));
-    host.out(`${toPrintableJson(JSON.stringify({ ...result, problems, exit_code: exitCodeOf(result) }))}\n`);
+    const json = { ...result, extraColumns: undefined, problems, exit_code: exitCodeOf(result) };
+    host.out(`${toPrintableJson(JSON.stringify(json))}\n`);
     return;
   }
   // Without its code, a problem is printed as a note, so that nobody thinks that the command has failed.
@@ -100,12 +101,12 @@ function renderFix(label: string, fix: Advice, { width, configFlag }: Screen): r
   return wrapText(label, toOneLineParts(editOwnCommands(fix, addConfig)), width);
 }
 
-function renderResult({ summary = [], rows, problems }: Result, screen: Screen, now: Date): string {
+function renderResult({ summary = [], problems, ...table }: Result, screen: Screen, now: Date): string {
   const { width, paint } = screen;
   const notes = problems.map((note) => renderNote(note, screen, now));
   const sections = [
     summary.flatMap((line) => renderSummaryLine(toOneLineParts(line), width)),
-    renderRows(rows, width, now, (header) => paint('bold', header)),
+    renderRows(table, width, now, (header) => paint('bold', header)),
     // Wrapped notes are paragraphs, which need an empty line between them.
     ...(width === UNLIMITED_WIDTH ? [notes.flat()] : notes),
   ];

@@ -199,7 +199,7 @@ const MEANINGS = {
   },
   wrong_unseal_keys: {
     exitCode: 1,
-    advice: 'use the unseal keys from when the snapshot was taken',
+    advice: 'use the unseal keys from when the snapshot was taken, and check them for typos',
   },
   // Something inside a snapshot or a restored server is unusable, such as a secret or a secrets engine. This
   // code is not about the command `check`.

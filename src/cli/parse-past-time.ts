@@ -12,3 +12,8 @@ export function parsePastTime(text: string): Date | undefined {
   const time = new Date(text.replace(' ', 'T'));
   return time.getTime() <= Date.now() ? time : undefined;
 }
+
+/** If the text is a time without a zone, returns the same time with the zone UTC, as an example of the fix. */
+export function addMissingZone(text: string): string | undefined {
+  return /^\d{4}-\d\d-\d\d[T ]\d\d:[\d:.]+$/.test(text) ? `${text.replace(' ', 'T')}Z` : undefined;
+}

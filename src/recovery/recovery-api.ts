@@ -92,6 +92,10 @@ export function startRootGeneration() {
   return defineCommand(RootAttemptResponse, (vault) => vault.generateRootInit());
 }
 
+export function cancelRootGeneration() {
+  return defineCommand(v.unknown(), (vault) => vault.generateRootCancel());
+}
+
 /**
  * The response to each unseal or recovery key that is entered to generate a root token. The token is empty
  * until the server has enough keys.

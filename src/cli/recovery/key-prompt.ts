@@ -11,7 +11,8 @@ import {
   type SealedArchive,
 } from '../../recovery/barrier/barrier.ts';
 import type { EmergencyKit, UnsealKeys } from '../../recovery/barrier/emergency-kit.ts';
-import type { SealedSnapshot } from '../../recovery/recovery.ts';
+import type { RecoveryKeys, SealedSnapshot } from '../../recovery/recovery.ts';
+import { areKeysWrong } from '../../recovery/wrong-keys.ts';
 import type { CommandContext } from '../context.ts';
 import { withHiddenInput } from '../prompts.ts';
 import { printNotice } from '../render/print.ts';
@@ -26,16 +27,13 @@ export async function askForKeys(
   [firstSnapshot, ...otherSnapshots]: readonly [SealedSnapshot, ...SealedSnapshot[]],
   keySetCount: number,
   context: CommandContext,
-): Promise<UnsealKeys> {
-  const print = (line: string) => printNotice(line, context.host);
+): Promise<RecoveryKeys> {
   const { kits } = known;
-  const keys = [...known.keys];
-
-  const threshold = thresholdOfArchive(firstSnapshot.summary, kits);
   // The keys from a file might be part of the set that people are about to type, or might be a different set.
   // So with such keys, the number of keys left to type is unknown, and an empty line ends the prompt.
-  const hasKeysFromFile = keys.length > 0;
-  keys.push(...(await askForKeySet(context, hasKeysFromFile ? undefined : threshold)));
+  const threshold = known.keys.length > 0 ? undefined : thresholdOfArchive(firstSnapshot.summary, kits);
+  const request = { snapshot: firstSnapshot, known, threshold, keySetCount };
+  let keys = await askUntilAccepted(request, context);
 
   // If the typed keys open the first snapshot but not a further snapshot, the cluster was rekeyed in between.
   // Ask for the further snapshot's keys, too.
@@ -43,21 +41,84 @@ export async function askForKeys(
     tryOrUndefined(() => openBarrier(summary, keys)) !== undefined;
   for (const snapshot of otherSnapshots) {
     if (snapshot.seal?.type !== 'shamir' || !canOpen(firstSnapshot) || canOpen(snapshot)) continue;
-    print(`${snapshot.name} needs other keys`);
-    keys.push(...(await askForKeySet(context, thresholdOfArchive(snapshot.summary, kits))));
+    printNotice(`${snapshot.name} needs other keys`, context.host);
+    const other = { snapshot, known: { keys, kits }, threshold: thresholdOfArchive(snapshot.summary, kits) };
+    keys = await askUntilAccepted({ ...other, keySetCount: 1 }, context);
   }
 
-  for (let setNumber = 2; setNumber <= keySetCount; setNumber += 1) {
-    print(`key set ${setNumber}:`);
-    keys.push(...(await askForKeySet(context, undefined)));
+  return {
+    get keys() {
+      return keys;
+    },
+    kits,
+    async retype(snapshot) {
+      const retyped = await askAgain({ ...request, snapshot }, keys, context);
+      keys = retyped ?? keys;
+      return retyped !== undefined;
+    },
+  };
+}
+
+interface KeyRequest {
+  readonly snapshot: SealedSnapshot;
+  readonly known: UnsealKeys;
+  /** How many keys end the first set. If it is undefined, only an empty line does. */
+  readonly threshold: number | undefined;
+  readonly keySetCount: number;
+}
+
+/** Returns the known and the typed keys. Asks again as long as the snapshot shows that they are wrong. */
+async function askUntilAccepted(request: KeyRequest, context: CommandContext): Promise<readonly Secret[]> {
+  const { snapshot, known } = request;
+  // "kubectl run" can hide the first prompt and tell the operator to press Enter. That empty line must
+  // not end the input if the operator has passed `--keys`, and so intends to provide keys.
+  const firstEmptyLine = context.flags.keys === undefined ? 'ends' : 'is ignored';
+  const firstSet = await askForKeySet(context, request.threshold, firstEmptyLine);
+  let keys: readonly Secret[] = [...known.keys, ...firstSet, ...(await askForFurtherSets(request, context))];
+  while (areKeysWrong(snapshot, { keys, kits: known.kits })) {
+    const retyped = await askAgain(request, keys, context);
+    if (!retyped) break;
+    keys = retyped;
   }
-  return { keys, kits };
+  return keys;
+}
+
+/**
+ * Asks for all typed keys again, because nobody can tell which key of a set is wrong. Returns undefined if the
+ * operator enters none, or had already chosen to enter too few.
+ */
+async function askAgain(
+  request: KeyRequest,
+  rejected: readonly Secret[],
+  context: CommandContext,
+): Promise<readonly Secret[] | undefined> {
+  const { snapshot, known, threshold } = request;
+  const needed = thresholdOfArchive(snapshot.summary, known.kits) ?? 1;
+  if (rejected.length === known.keys.length || rejected.length < needed) return undefined;
+  printNotice(
+    `These keys do not open ${snapshot.name}. One might be mistyped, or a rekey might have changed them. ` +
+      'Enter all of them again, or press Enter to continue anyway.',
+    context.host,
+  );
+  const firstSet = await askForKeySet(context, threshold, 'ends');
+  if (firstSet.length === 0) return undefined;
+  return [...known.keys, ...firstSet, ...(await askForFurtherSets(request, context))];
+}
+
+async function askForFurtherSets({ keySetCount }: KeyRequest, context: CommandContext) {
+  const keys: Secret[] = [];
+  for (let setNumber = 2; setNumber <= keySetCount; setNumber += 1) {
+    printNotice(`key set ${setNumber}:`, context.host);
+    keys.push(...(await askForKeySet(context, undefined, 'is ignored')));
+  }
+  return keys;
 }
 
 /** Asks for one key after the other, until there are `threshold` of them or someone enters an empty line. */
 async function askForKeySet(
-  { host, flags, stop }: CommandContext,
+  { host, stop }: CommandContext,
   threshold: number | undefined,
+  firstEmptyLine: 'ends' | 'is ignored',
 ): Promise<readonly Secret[]> {
   const keys: Secret[] = [];
   // Echo stays off between the questions, because someone might paste all keys at once.
@@ -69,9 +130,7 @@ async function askForKeySet(
       host.err('\n');
 
       const typedKeys = splitIntoKeys(line ?? '');
-      // "kubectl run" can hide the first prompt and tell the operator to press Enter. That empty line must
-      // not end the input if the operator has passed `--keys`, and so intends to provide keys.
-      const ignoresEmptyLine = line !== undefined && promptNumber === 1 && flags.keys !== undefined;
+      const ignoresEmptyLine = line !== undefined && promptNumber === 1 && firstEmptyLine === 'is ignored';
       if (typedKeys.length === 0 && !ignoresEmptyLine) return keys;
       for (const key of typedKeys) {
         const rejection = findRejection(key, keys);

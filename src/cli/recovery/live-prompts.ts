@@ -10,6 +10,7 @@ import { SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { CommandContext } from '../context.ts';
 import { askOperator, withHiddenInput } from '../prompts.ts';
+import { printNotice } from '../render/print.ts';
 
 /**
  * Throws unless the operator types the name of the cluster, or has passed it with `--confirm`. This keeps a
@@ -47,6 +48,18 @@ export async function readOperatorToken(context: CommandContext): Promise<Secret
   if (!token && host.isStdinTerminal) token = await askForToken(context);
   if (!token) throw new SnapshotError('vault_denied', 'no Vault token found', { advice: LOG_IN_ADVICE });
   return new Secret(token);
+}
+
+/** Asks for another token, so that nobody has to type their key again. Returns undefined if there is none. */
+export async function askForNewToken(context: CommandContext): Promise<Secret | undefined> {
+  const { host } = context;
+  if (!host.isStdinTerminal) return undefined;
+  printNotice(
+    'Your token has expired or was revoked. Log in from another terminal, and enter the new token.',
+    host,
+  );
+  const token = await askForToken(context);
+  return token ? new Secret(token) : undefined;
 }
 
 /** Returns the token from the environment, or else from the file in which `vault login` saves it. */

@@ -161,7 +161,7 @@ export const ManifestSchema = v.object({
   mounts: byEngine(Id),
   /** The namespace with which a path in `mounts` begins. The field is absent if no engine is in a namespace. */
   namespaces: v.optional(v.pipe(v.record(EngineId, Id), v.maxEntries(MAX_MOUNTS))),
-  /** The UUIDs of the transit engines in `mounts`. The field is absent if there are none. */
+  /** The UUIDs of the transit engines in `mounts`. The field is absent if `mounts` is empty. */
   transit_engines: v.optional(truncatedList(EngineId, MAX_MOUNTS)),
   /**
    * What is unusual about the archive. If the list is not empty, retention neither counts nor deletes the
@@ -269,7 +269,7 @@ function describeEngines(
     engines,
     mounts,
     ...(namespaces.length > 0 && { namespaces: Object.fromEntries(namespaces) }),
-    ...(transitEngines.length > 0 && { transit_engines: transitEngines }),
+    ...(validMounts.length > 0 && { transit_engines: transitEngines }),
   };
 }
 

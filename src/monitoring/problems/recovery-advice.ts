@@ -17,11 +17,19 @@ export function adviseOnRecovery(deletions: readonly MassDeletion[], state: Clus
     if (largest !== ofEngine[0]) fuller.push(largest);
   }
 
-  const advice = advise`run ${listCommands(latest, state)}`;
+  const advice = advise`${adviseOnSysRaw(latest)}run ${listCommands(latest, state)}`;
   if (fuller.length === 0) return advice;
   // The secrets that only the earlier snapshot has might have been deleted on purpose.
   return advise`${advice}. An earlier snapshot has more secrets. Unless they were deleted on purpose,
     also run ${listCommands(fuller, state)}`;
+}
+
+/** Returns the step that has to come before the commands, or nothing if no engine needs it. */
+function adviseOnSysRaw(deletions: readonly MassDeletion[]): Advice {
+  const mounts = deletions.filter(({ needs_raw }) => needs_raw).map(({ mount }) => mount);
+  if (mounts.length === 0) return '';
+  const engines = mounts.length === 1 ? mounts[0]! : `${mounts.length} engines`;
+  return advise`enable sys/raw for ${engines} (docs/recover.md#engines-that-need-sysraw), then `;
 }
 
 /**

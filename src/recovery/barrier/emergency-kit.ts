@@ -98,10 +98,7 @@ export function replaceKms(
   if (kits.length === 0 || archive.seal?.type === 'shamir') return archive;
   const failures: string[] = [];
   for (const kit of kits) {
-    const sealedRecords = new Map(archive.sealedRecords)
-      .set(WRAPPED_ROOT_KEY, kit.root_key)
-      .set(SEAL_CONFIG_KEY, kit.seal_config);
-    const replaced = { seal: parseSeal(kit.seal_config), sealedRecords, kit };
+    const replaced = { ...applyKit(archive, kit), kit };
     try {
       openBarrier(replaced, keys);
       return replaced;
@@ -122,4 +119,12 @@ export function replaceKms(
   throw new SnapshotError('wrong_unseal_keys', `cannot replace the KMS: ${failures.join('; ')}`, {
     advice: 'use the recovery keys from when the kit was made, and the kit from when the snapshot was taken',
   });
+}
+
+/** Returns the archive with the kit's root key and seal configuration, whether or not the kit fits. */
+export function applyKit(archive: SealedArchive, kit: EmergencyKit): SealedArchive {
+  const sealedRecords = new Map(archive.sealedRecords)
+    .set(WRAPPED_ROOT_KEY, kit.root_key)
+    .set(SEAL_CONFIG_KEY, kit.seal_config);
+  return { seal: parseSeal(kit.seal_config), sealedRecords };
 }

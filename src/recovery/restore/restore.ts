@@ -22,6 +22,7 @@ import { withSnapshot } from '../../selection/choose.ts';
 import { confirmOrThrow } from '../../selection/context.ts';
 import { findDeletionWarning } from '../../selection/deletion-warning.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
+import { expiredTokenError } from '../expired-token.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { confirmThreshold, type ThresholdRules } from '../secrets/threshold.ts';
@@ -232,6 +233,8 @@ async function unlockJob(job: RestoreJob): Promise<RestoreJob> {
   if (job.recovery.askForKeys && !options.dryRun)
     writeAuditLog(`asks for the keys of ${snapshot.name}`, job.recovery.host);
   const recovery = await getKeys(job.recovery, snapshot);
+  if (job.recovery.askForKeys && (await target.server.checkToken(target.token)) === 'invalid')
+    throw expiredTokenError(target.server);
   return { ...job, recovery, snapshot: await unlockSnapshot(recovery, snapshot) };
 }
 

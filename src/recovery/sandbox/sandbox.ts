@@ -28,6 +28,7 @@ import { hasCode, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { bootstrapServer, checkServer } from '../bootstrap/bootstrap-server.ts';
 import type { Recovery } from '../recovery.ts';
+import { cancelRootGeneration } from '../recovery-api.ts';
 import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import { findBinary, type IsolatedServer, readStanzas, startIsolatedServer } from './isolated-server.ts';
@@ -101,7 +102,8 @@ export async function withOpenedSnapshot<Result>(
         kmsAdvice: KMS_ADVICE,
         progress: recovery.progress,
       });
-      const logIn = () => (keys.length > 0 ? server.makeRootToken(keys) : logInWithoutKeys(recovery, server));
+      const logIn = () =>
+        keys.length > 0 ? logInWithKeys(recovery, server, snapshot) : logInWithoutKeys(recovery, server);
       return await work({ server, directory, binary, logIn });
     });
   } catch (error) {
@@ -114,6 +116,22 @@ export async function withOpenedSnapshot<Result>(
     const lacksUnsealKeys = keys.length === 0 && !needs.needsKms && hasCode(error, 'not_opened');
     if (!lacksUnsealKeys) throw error;
     throw error.reworded({ advice: 'add --keys FILE with the unseal keys, or set "recovery.shares"' });
+  }
+}
+
+/** Only the server can check recovery keys. It keeps running while the key holders correct them. */
+async function logInWithKeys(
+  { unseal }: Recovery,
+  server: RecoveryServer,
+  snapshot: Snapshot,
+): Promise<Secret> {
+  for (;;) {
+    try {
+      return await server.makeRootToken(unseal.keys);
+    } catch (error) {
+      if (!hasCode(error, 'wrong_unseal_keys') || !(await unseal.retype?.(snapshot))) throw error;
+      await server.run(cancelRootGeneration());
+    }
   }
 }
 

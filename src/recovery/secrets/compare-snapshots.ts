@@ -79,11 +79,13 @@ export async function readSnapshotContents(recovery: Recovery, verified: Snapsho
     items.set(`${mounts.get(uuid) ?? folder}${role}`, fingerprint);
   }
 
-  // These counts include the old versions of secrets, unlike the counts that the daemon uses to detect mass
-  // deletions. Without unseal keys, an additional version is the only sign that a secret has changed.
+  // For KV, these counts include the old versions of secrets. Without unseal keys, an additional version is the
+  // only sign that a secret has changed. Other engines are counted as in the alert about a mass deletion.
   const records = new Map<string, number>();
-  for (const [uuid, counter] of snapshot.summary.engines)
-    records.set(mounts.get(uuid) ?? `logical/${uuid}/`, counter.records);
+  for (const [uuid, counter] of snapshot.summary.engines) {
+    const { type, count } = counter.describe();
+    records.set(mounts.get(uuid) ?? `logical/${uuid}/`, type === 'other' ? count : counter.records);
+  }
   return { snapshot, items, records, namespaces: [...namespaces.values()], sealedNamespaces };
 }
 

@@ -1,6 +1,6 @@
 // Connects a recovery to the leader. Operators often run `recover` right after "vault operator step-down",
 // and key holders can take minutes to type their keys. So the leader can change at any time before the first
-// write.
+// write, and the operator's token can expire.
 
 import type { Secret } from '../../base/secret.ts';
 import { poll } from '../../base/time/clock.ts';
@@ -8,7 +8,8 @@ import type { GeneralSettings } from '../../configuration/keys/keys.ts';
 import * as api from '../../core/vault/api.ts';
 import { BINARY_NAMES } from '../../core/vault/cluster-facts.ts';
 import { connectLeader } from '../../core/vault/leader.ts';
-import { ignoreCodes, ignoreFailure, LOST_QUORUM_ADVICE, SnapshotError } from '../../errors.ts';
+import { hasCode, ignoreCodes, ignoreFailure, LOST_QUORUM_ADVICE, SnapshotError } from '../../errors.ts';
+import { expiredTokenError } from '../expired-token.ts';
 import { RecoveryServer } from '../recovery-server.ts';
 import type { LiveCluster } from './live-cluster.ts';
 
@@ -24,6 +25,8 @@ interface ConnectionOptions {
    * for the token.
    */
   readToken(): Promise<Secret>;
+  /** Asks for a new token after the first one has expired. Returns undefined if the operator provides none. */
+  askForNewToken(): Promise<Secret | undefined>;
   print(line: string): void;
 }
 
@@ -39,17 +42,26 @@ export class LeaderConnection {
 
   /**
    * Runs `read` with a connection to the leader. If `read` fails and the leader has changed, runs it again
-   * with the new leader. Because it can run several times, `read` must not write to Vault.
+   * with the new leader, and likewise with a new token. Because it can run several times, `read` must not
+   * write to Vault.
    */
   async withLeader<Result>(read: (live: LiveCluster) => Promise<Result>): Promise<Result> {
-    for (let changes = 0; ; changes += 1) {
+    for (let changes = 0; ; ) {
       const live = await this.#connect();
       try {
         return await read(live);
       } catch (error) {
-        if (changes === MAX_LEADER_CHANGES || !(await hasSteppedDown(live.server))) throw error;
+        if (hasCode(error, 'vault_login_failed')) await this.#replaceToken(error);
+        else if (changes < MAX_LEADER_CHANGES && (await hasSteppedDown(live.server))) changes += 1;
+        else throw error;
       }
     }
+  }
+
+  async #replaceToken(cause: unknown): Promise<void> {
+    const token = await this.#options.askForNewToken();
+    if (!token) throw cause;
+    this.#token = token;
   }
 
   close(): void {
@@ -65,13 +77,14 @@ export class LeaderConnection {
     this.#token ??= await readToken();
     const server = this.#server;
     const token = this.#token;
-    return {
-      server,
-      namespace,
-      token,
-      program: this.#program,
-      ask: (call) => server.call({ ...call, token }),
-    };
+    // OpenBao denies an expired token just like one that lacks a permission, so a lookup has to tell them apart.
+    const ask: LiveCluster['ask'] = (call) =>
+      server.call({ ...call, token }).catch(async (error: unknown) => {
+        if (!hasCode(error, 'vault_denied')) throw error;
+        const isValid = await ignoreFailure(isTokenValid({ server, token, namespace }), signal);
+        throw isValid === false ? expiredTokenError(server) : error;
+      });
+    return { server, namespace, token, program: this.#program, ask };
   }
 
   async #awaitLeader(): Promise<RecoveryServer> {
@@ -96,6 +109,22 @@ export class LeaderConnection {
       },
     );
   }
+}
+
+/**
+ * A token can only be looked up in the namespace that has issued it. That can be the selected namespace or
+ * the root namespace, whose tokens work everywhere. So this tries both.
+ */
+export async function isTokenValid({
+  server,
+  token,
+  namespace,
+}: Pick<LiveCluster, 'server' | 'token' | 'namespace'>): Promise<boolean> {
+  for (const lookupNamespace of new Set([namespace, undefined])) {
+    const lookup = server.call({ path: 'auth/token/lookup-self', namespace: lookupNamespace, token });
+    if (await ignoreCodes(lookup, 'vault_denied')) return true;
+  }
+  return false;
 }
 
 /**

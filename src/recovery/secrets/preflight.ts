@@ -3,6 +3,7 @@
 
 import { writeAuditLog } from '../../base/host-log.ts';
 import { requireKnownContents } from '../../core/snapshot/archive/unknown-contents.ts';
+import { type EngineKind, findEngineKind } from '../../core/snapshot/engine-kind.ts';
 import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Timeline } from '../../selection/timeline.ts';
@@ -11,7 +12,7 @@ import { requireRecoveryKeys } from '../recovery-keys.ts';
 import { externalServerUrl, withEmptyServer } from '../sandbox/sandbox.ts';
 import { getKeys } from '../unlock.ts';
 import type { RecoveryRequest } from './difference.ts';
-import { readEnabledMounts } from './engines/engine.ts';
+import { insideEngineError, readEnabledMounts } from './engines/engine.ts';
 import { requireRawAccess } from './engines/engine-access.ts';
 import { rehearseEngines } from './engines/engine-trial.ts';
 import * as kv from './kv.ts';
@@ -26,6 +27,11 @@ export async function checkWritePermission(
 ): Promise<void> {
   const store = await kv.requireEngine(live, targetPath);
   const isFolder = targetPath.endsWith('/');
+  if (isFolder && store.kind === 'versioned') {
+    const metadataPath = decodeURIComponent(kv.metadataPath(store, `${targetPath}NAME`));
+    if ((await readCapabilities(live, metadataPath))?.has('read') === false)
+      print(`${targetPath}: your token might be unable to recover it: it lacks "read" on ${metadataPath}`);
+  }
   const current = isFolder ? undefined : await kv.readLive(store, targetPath);
   const apiPath = decodeURIComponent(kv.writePath(store, isFolder ? `${targetPath}NAME` : targetPath));
   const capabilities = await readCapabilities(live, apiPath);
@@ -54,8 +60,8 @@ export async function checkWritePermission(
 
 /**
  * Checks that a disabled engine can be recovered. KV and transit engines need nothing special. Any other
- * engine needs sys/raw and an isolated server, and this throws if either is unavailable. If the engine's type
- * cannot be determined without the unseal keys, this asks the operator for the type.
+ * engine needs sys/raw and an isolated server, and this throws if either is unavailable. If no manifest knows
+ * the engine's type, this asks the operator for it.
  */
 export async function checkEngine(
   recovery: Recovery,
@@ -64,8 +70,8 @@ export async function checkEngine(
   snapshot: Snapshot,
   timeline: Timeline,
 ): Promise<void> {
-  const isAuthMethod = path.startsWith('auth/');
-  if (!isAuthMethod && (await isRecordedAsKvOrTransit(recovery, live, path, timeline))) return;
+  const kind = path.startsWith('auth/') ? 'other' : await findRecordedKind(recovery, live, path, timeline);
+  if (kind === 'KV or transit') return;
   try {
     await requireRawAccess(live, path);
     // Test that an isolated server starts on this host. Skip the test if the configuration key "drill.server"
@@ -73,33 +79,39 @@ export async function checkEngine(
     if (!externalServerUrl(recovery)) await rehearseEngines(recovery, live, snapshot, []);
   } catch (thrown) {
     const error = toExpectedError(thrown, recovery.signal);
-    if (isAuthMethod || (await hasSteppedDown(live.server))) throw error;
+    if (kind === 'other' || (await hasSteppedDown(live.server))) throw error;
     recovery.print(`unless ${path} is a KV or transit engine, the recovery will fail: ${error.message}`);
     if (recovery.confirm && !(await recovery.confirm(`Is ${path} a KV or transit engine?`))) throw error;
   }
 }
 
 /**
- * Whether the manifests record a disabled engine as KV or transit. Reading them needs no unseal keys. A manifest
- * only has the paths of the engines if the daemon was allowed to read `sys/mounts`.
+ * Returns what the manifests know about the type of a disabled engine, and throws if they show that the path is
+ * only a folder in one. Reading them needs no unseal keys. A manifest only has the paths of the engines if the
+ * daemon was allowed to read `sys/mounts`.
  */
-async function isRecordedAsKvOrTransit(
+async function findRecordedKind(
   recovery: Recovery,
   live: LiveCluster,
   path: string,
   timeline: Timeline,
-): Promise<boolean> {
+): Promise<EngineKind> {
   const { signal } = recovery;
   const enabledUuids = new Set(Object.values(await readEnabledMounts(live, path)).map(({ uuid }) => uuid));
+  const namespace = withNamespace(live, '');
+  let outerPath: string | undefined;
   for (const { readManifests } of timeline.entries.flatMap(({ candidates }) => candidates)) {
     const manifest = (await ignoreFailure(readManifests(signal), signal))?.manifest;
-    for (const [uuid, mount] of Object.entries(manifest?.mounts ?? {})) {
-      if (mount !== withNamespace(live, path) || enabledUuids.has(uuid)) continue;
-      if (manifest?.transit_engines?.includes(uuid)) return true;
-      return manifest?.engines?.[uuid]?.type.startsWith('kv-') ?? false;
+    if (!manifest) continue;
+    for (const [uuid, mount] of Object.entries(manifest.mounts)) {
+      if (enabledUuids.has(uuid) || !mount.startsWith(namespace)) continue;
+      const mountPath = mount.slice(namespace.length);
+      if (mountPath === path) return findEngineKind(manifest, uuid);
+      if (path.startsWith(mountPath)) outerPath ??= mountPath;
     }
   }
-  return false;
+  if (outerPath) throw insideEngineError(path, outerPath);
+  return 'unknown';
 }
 
 /** Gets the keys for decrypting snapshots without a server. First tries out what that needs besides keys. */

@@ -35,9 +35,10 @@ import { formatDisableCommand } from './engines/engine.ts';
 import { requireEngineAccess } from './engines/engine-access.ts';
 import { mightBeDisabledEngine } from './engines/engines.ts';
 import { findEngine } from './kv.ts';
+import { isTokenValid } from './leader-connection.ts';
 import type { LiveCluster } from './live-cluster.ts';
 
-export async function requireAccess({ server, token, ask, namespace, program }: LiveCluster): Promise<void> {
+export async function requireAccess({ server, token, namespace, program }: LiveCluster): Promise<void> {
   const { server_version: version, product } = await server.describe(token);
   if (version.includes('+ent'))
     throw new SnapshotError('refused', 'cannot read snapshots from Vault Enterprise without a server', {
@@ -48,12 +49,7 @@ export async function requireAccess({ server, token, ask, namespace, program }: 
       advice: 'leave out --namespace, and unset VAULT_NAMESPACE',
     });
 
-  // A token can only be looked up in the namespace that has issued it. That can be the selected namespace or
-  // the root namespace, whose tokens work everywhere. So try both.
-  for (const lookupNamespace of new Set([namespace, undefined])) {
-    const lookup = ask({ path: 'auth/token/lookup-self', namespace: lookupNamespace });
-    if (await ignoreCodes(lookup, 'vault_denied')) return;
-  }
+  if (await isTokenValid({ server, token, namespace })) return;
   throw new SnapshotError('vault_denied', DENIED_LOOKUP, {
     subject: server.address,
     advice: `log in with "${program} login", or set VAULT_TOKEN`,

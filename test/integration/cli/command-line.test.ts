@@ -73,6 +73,8 @@ it.each([
   ['verify --max-age soon', 'Use a duration such as 26h or 8d.'],
   ['recover secret/a --before yesterday', 'Use a past time such as 3h or 2026-01-02T03:04Z.'],
   ['recover secret/a --before 2099-01-02T03:04Z', 'Use a past time such as 3h or 2026-01-02T03:04Z.'],
+  ['recover secret/a --before 2026-01-02T03:04', 'Add the time zone, such as 2026-01-02T03:04Z for UTC.'],
+  ['diff 2026-01-02T03:04', 'add the time zone, such as 2026-01-02T03:04Z for UTC'],
   ['init', `missing required argument 'kind': add --help to see the flags`],
   ['init s4', 'Allowed choices are local, s3, gcs, '],
   ['drill --rehearse /none/bao', '--rehearse: /none/bao: no such file or directory (ENOENT)'],

@@ -185,7 +185,11 @@ google_storage: {prefix: x}
   it.each([
     [{ tls: { skip_verify: true } }, 'tls.skip_verify: anyone on the network path can steal the token'],
     [{ addr: 'http://vault.example.com:8200' }, 'addr: token and snapshots are sent unencrypted'],
-    [{ listen: { address: '0.0.0.0:9217' } }, 'listen.address: token and status are sent unencrypted'],
+    [{ listen: { address: '0.0.0.0:9217' } }, 'listen.address: the status is sent unencrypted'],
+    [
+      { listen: { address: '0.0.0.0:9217', token: 'a-long-token-of-a-test' } },
+      'listen.address: token and status are sent unencrypted',
+    ],
     [{ azure_storage: { container_name: '', prefix: 'x' } }, 'azure_storage: disabled'],
   ])('causes a warning with %j', async (keys, warning) => {
     const { warnings, ignored } = await loadValid({ 'snapshot.json': { ...LOCAL, ...LOGIN, ...keys } });
@@ -209,7 +213,8 @@ google_storage: {prefix: x}
     { listen: { address: ':::9217' } },
   ])('causes a warning with %j, which only begins like a loopback address', async (keys) => {
     const { warnings } = await loadValid({ 'snapshot.json': { ...LOCAL, ...LOGIN, ...keys } });
-    expect(warnings).toEqual([expect.stringContaining('are sent unencrypted')]);
+    const sent = 'addr' in keys ? 'token and snapshots are' : 'the status is';
+    expect(warnings).toEqual([expect.stringContaining(`${sent} sent unencrypted`)]);
   });
 
   it.each([

@@ -1,5 +1,6 @@
 import type { Note } from '../../../base/note.ts';
 import { formatTime } from '../../../base/units.ts';
+import { SnapshotError } from '../../../errors.ts';
 import { formatUnsealCommand } from '../../../recovery/barrier/sealed-namespaces.ts';
 import { withTemporaryKit } from '../../../recovery/make-kit.ts';
 import type { Recovery } from '../../../recovery/recovery.ts';
@@ -18,7 +19,7 @@ import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import type { WalkRequest } from '../../../selection/timeline-walk.ts';
 import { loadSingleCluster } from '../../clusters/clusters.ts';
 import type { CommandContext } from '../../context.ts';
-import { parsePastTime } from '../../parse-past-time.ts';
+import { addMissingZone, parsePastTime } from '../../parse-past-time.ts';
 import type { Result, Row } from '../../result.ts';
 import { withRecovery } from '../recovery.ts';
 
@@ -30,10 +31,10 @@ const MAX_SUMMARY_LINES = 10;
 
 /** Shows what changed between two snapshots. */
 export async function run(context: CommandContext): Promise<Result> {
-  const loaded = await loadConfigurationFor(context);
   const request: WalkRequest = { purpose: 'inspect', isSpoolOptional: true };
   const oldRequest = { ...request, ...parseSelector(context.args[0]) };
   const newRequest = { ...request, ...parseSelector(context.args[1]) };
+  const loaded = await loadConfigurationFor(context);
   const compare = async (recovery: Recovery, oldSnapshot: Snapshot, newSnapshot: Snapshot) => {
     const withKeys = await getKeysToDecrypt(recovery, oldSnapshot, newSnapshot);
     const read = (snapshot: Snapshot) =>
@@ -124,6 +125,8 @@ function describeUncompared(namespace: string): Note {
  * Parses an argument, which is a time, a name or a file. Without an argument, it selects the latest snapshot.
  */
 function parseSelector(text: string | undefined): SnapshotSelector {
+  const withZone = text && addMissingZone(text);
+  if (withZone) throw new SnapshotError('usage', `${text}: add the time zone, such as ${withZone} for UTC`);
   const before = text === undefined ? undefined : parsePastTime(text);
   return before ? { before } : { snapshot: text };
 }

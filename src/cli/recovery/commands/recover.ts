@@ -41,7 +41,7 @@ import { confirm } from '../../prompts.ts';
 import { printNotice, printPlan } from '../../render/print.ts';
 import type { Result, Row } from '../../result.ts';
 import { createChangePrompt } from '../choose-change.ts';
-import { confirmCluster, readOperatorToken } from '../live-prompts.ts';
+import { askForNewToken, confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
 
 /** Recovers lost secrets and policies, or lists their versions. */
@@ -55,7 +55,14 @@ export async function run(context: CommandContext): Promise<Result> {
   const print = (line: string) => printNotice(line, host);
   const readToken = () => readOperatorToken(context);
 
-  const leader = new LeaderConnection({ settings: loaded.values, namespace, signal: stop, readToken, print });
+  const leader = new LeaderConnection({
+    settings: loaded.values,
+    namespace,
+    signal: stop,
+    readToken,
+    askForNewToken: () => askForNewToken(context),
+    print,
+  });
   try {
     await leader.withLeader(requireAccess);
     const command = { loaded, requests, leader, context };

@@ -8,6 +8,7 @@ import { Count, type Parsed, Timestamp } from '../../../base/schema.ts';
 import { formatCount } from '../../../base/units.ts';
 import { MAX_MOUNTS } from '../../snapshot/archive/archive-contents.ts';
 import type { EngineData } from '../../snapshot/archive/engine-counter.ts';
+import { findEngineKind } from '../../snapshot/engine-kind.ts';
 import type { Manifest } from '../../snapshot/manifest.ts';
 import { takenAt } from '../../snapshot/name.ts';
 import { Id, orNull } from '../../snapshot/record-fields.ts';
@@ -31,12 +32,14 @@ export const MassDeletionSchema = v.object({
   unit: orNull(v.picklist(['secrets', 'entries'])),
   /** Whether the engine is known to have been disabled. */
   is_disabled: v.optional(v.boolean()),
+  /** Whether the engine was disabled, and is known to be of a type that needs `sys/raw` for its recovery. */
+  needs_raw: v.optional(v.boolean()),
   /** When the daemon found the deletion. */
   found_at: v.optional(Timestamp),
 });
 export type MassDeletion = Parsed<typeof MassDeletionSchema>;
 
-type Counts = Pick<Manifest, 'name' | 'records' | 'engines' | 'mounts' | 'namespaces'>;
+type Counts = Pick<Manifest, 'name' | 'records' | 'engines' | 'mounts' | 'namespaces' | 'transit_engines'>;
 
 /** How messages and commands name a secrets engine. */
 export type EngineLabel = Pick<MassDeletion, 'mount' | 'namespace'>;
@@ -143,7 +146,9 @@ function compareData(engine: Engine, earlier: Counts, current: Counts): MassDele
   const deletion = { name: earlier.name, ...labelOf(engine, earlier), before, after, unit } as const;
   // Without any paths in the current manifest, an empty engine only seems to be unmounted.
   const isCertain = hasLostBookkeeping || Object.keys(current.mounts).length > 0;
-  return isDisabled && isCertain ? { ...deletion, is_disabled: true } : deletion;
+  if (!isDisabled || !isCertain) return deletion;
+  const needsRaw = findEngineKind(earlier, uuid) === 'other';
+  return { ...deletion, is_disabled: true, ...(needsRaw && { needs_raw: true }) };
 }
 
 /**
@@ -198,6 +203,6 @@ export function describeMassDeletions(deletions: readonly MassDeletion[]): reado
   return descriptions.sort((a, b) => b.lost - a.lost).map(({ text }) => text);
 }
 
-function countEntries(entries: number): string {
+export function countEntries(entries: number): string {
   return `${entries} storage ${entries === 1 ? 'entry' : 'entries'}`;
 }

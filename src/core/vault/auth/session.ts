@@ -202,7 +202,10 @@ export class Session {
       if (!hasCode(error, 'vault_denied')) throw error;
       if (!(await this.#isWorthReplacing(active, server, signal)))
         throw await explainDenial(error, active, server, signal);
-      return await workWith(await this.#replace(active, signal));
+      const replacement = await this.#replace(active, signal);
+      return await workWith(replacement).catch(async (next: unknown) => {
+        throw hasCode(next, 'vault_denied') ? await explainDenial(next, replacement, server, signal) : next;
+      });
     }
   }
 

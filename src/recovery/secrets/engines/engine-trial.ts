@@ -7,7 +7,6 @@ import { inParallel } from '../../../base/async/parallel.ts';
 import type { Fields } from '../../../base/fields.ts';
 import { JsonObject, tryParse } from '../../../base/schema.ts';
 import { Secret } from '../../../base/secret.ts';
-import { formatCount } from '../../../base/units.ts';
 import * as api from '../../../core/vault/api.ts';
 import { hasCondition, parseResponse } from '../../../core/vault/errors.ts';
 import { isSafeName, requestPath, singleSegment } from '../../../core/vault/http/request-path.ts';
@@ -88,7 +87,7 @@ async function initialize(server: RecoveryServer, program: string): Promise<Live
  * Fills, reads and disables one engine in the isolated server, `trial`. Returns a summary for the operator.
  */
 async function rehearseEngine(trial: LiveCluster, live: LiveCluster, engine: Engine): Promise<string> {
-  const { path, mount, records } = engine;
+  const { path, mount } = engine;
   const { table, name } = parseEnginePath(path);
   const disable = () => trial.ask({ ...ENGINE_POST, method: 'DELETE', path: requestPath(`${table}/`, name) });
 
@@ -107,10 +106,7 @@ async function rehearseEngine(trial: LiveCluster, live: LiveCluster, engine: Eng
     for (const [request, error] of await readEverything(trial, path))
       if (!failsWhileEmpty.has(request)) throw error;
     await disable();
-    return (
-      `tested in an isolated server: wrote ${formatCount(records.size, 'record')}, read the engine, ` +
-      'and disabled it'
-    );
+    return 'tested in an isolated server: wrote the engine, read it, and disabled it';
   } catch (thrown) {
     const error = toExpectedError(thrown, trial.server.signal);
     throw new SnapshotError('refused', error.message, { subject: path, advice });

@@ -4,6 +4,7 @@ import { MountTableSchema } from '../../../core/vault/api.ts';
 import { requestPath } from '../../../core/vault/http/request-path.ts';
 import type { Call } from '../../../core/vault/http/server.ts';
 import { getParsed, type KvAccess } from '../../../core/vault/kv-access.ts';
+import { advise, cli, SnapshotError } from '../../../errors.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import type { Mount } from '../../barrier/mount-table.ts';
 import { isZeroValue } from '../../barrier/policy-record.ts';
@@ -64,6 +65,11 @@ export function parseEnginePath(path: string) {
   const [, prefix = '', name = ''] = /^(auth\/)?(.*)\/$/.exec(path) ?? [];
   const isAuthMethod = prefix !== '';
   return { prefix, name, isAuthMethod, table: isAuthMethod ? 'sys/auth' : 'sys/mounts' };
+}
+
+export function insideEngineError(path: string, engine: string): SnapshotError {
+  const advice = advise`recover all of it with ${cli(`recover ${engine}`)}`;
+  return new SnapshotError('refused', `is inside the disabled engine ${engine}`, { subject: path, advice });
 }
 
 /**

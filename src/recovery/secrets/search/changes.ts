@@ -93,7 +93,7 @@ async function readVaultState(
   const items = await recovery.progress.track('comparing with the cluster', async () => {
     const isVersioned = (await kv.requireEngine(live, path)).kind === 'versioned';
     return isVersioned
-      ? await readVersionsBelow(context, path, stored.keys())
+      ? await readVersionsBelow(context, path, stored)
       : await readUnversionedItems(context, path, { ...latest, secrets: stored });
   });
   return { time: recovery.host.clock.now(), items, engineUuid: history.findEngineUuid(fullPath) };

@@ -1,9 +1,9 @@
 import { formatCount } from '../../../base/units.ts';
-import { SnapshotError } from '../../../errors.ts';
+import { countEntries } from '../../../core/catalog/mass-deletion/compare-counts.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import type { Difference } from '../difference.ts';
-import type { Engine } from '../engines/engine.ts';
+import { type Engine, insideEngineError } from '../engines/engine.ts';
 import { planEngine } from '../engines/engines.ts';
 import { splitRecords } from '../engines/write-records.ts';
 import { withNamespace } from '../live-cluster.ts';
@@ -36,8 +36,8 @@ export async function planDisabledEngine(
 
   const { snapshot, reader, takenAt } = earlier;
   const records = reader.records.get(fullPath) ?? new Map();
-  const unit = { kv: 'secret', transit: 'key' }[mount.type] ?? 'record';
-  recovery.print(`${snapshot.name}: contains ${path} with ${formatCount(secrets.size + records.size, unit)}`);
+  const contents = describeContents({ mount, snapshot, secrets, records });
+  recovery.print(`${snapshot.name}: contains ${path} with ${contents}`);
 
   let refusal = await sources.findRefusal(recovery, live, snapshot, { path, gaps });
   const later = served.find(({ stored }) => stored && stored.source !== earlier)?.stored?.source;
@@ -46,6 +46,21 @@ export async function planDisabledEngine(
   const { product } = await live.server.describe();
   const engine = { path, mount, snapshot, secrets, ...splitRecords(records, product) };
   return { difference: planEngine(recovery, live, engine), engine };
+}
+
+/** Counts the storage entries as the alert about a mass deletion does, and names the others separately. */
+function describeContents({
+  mount,
+  snapshot,
+  secrets,
+  records,
+}: Pick<Engine, 'mount' | 'snapshot' | 'secrets' | 'records'>): string {
+  const unit = { kv: 'secret', transit: 'key' }[mount.type];
+  if (unit) return formatCount(secrets.size, unit);
+  const total = secrets.size + records.size;
+  const count = snapshot.summary.engines.get(mount.entry.uuid)?.describe(mount.type).count ?? total;
+  const rest = total > count ? `, plus ${total - count} that the engine has written by itself` : '';
+  return `${countEntries(count)}${rest}`;
 }
 
 async function explainMissingEngine(
@@ -72,9 +87,7 @@ async function explainMissingEngine(
 /** Throws if the snapshots that were read so far show that this path is a folder inside an engine. */
 export function requireWholeEngine(context: SearchContext, path: string): void {
   const engine = listKnownEngines(context).find((known) => known !== path && path.startsWith(known));
-  if (!engine) return;
-  const advice = `recover all of it with "vault-snapshotd recover ${engine}"`;
-  throw new SnapshotError('refused', `is inside the disabled engine ${engine}`, { subject: path, advice });
+  if (engine) throw insideEngineError(path, engine);
 }
 
 function listKnownEngines({ live, history }: SearchContext): readonly string[] {

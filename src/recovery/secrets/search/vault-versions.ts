@@ -25,21 +25,27 @@ export async function readVersionsOfSecret(
 }
 
 /**
- * Returns the versions of each secret at a path in KV version 2, by its path with the namespace. `knownPaths` are
- * looked up even if their folder cannot be listed.
+ * Returns the versions of each secret at a path in KV version 2, by its path with the namespace. The secrets in
+ * `known` are looked up even if their folder cannot be listed, and count as unchanged if they cannot be read.
  */
 export async function readVersionsBelow(
   { recovery, live }: SearchContext,
   path: string,
-  knownPaths: Iterable<string>,
+  known: Iterable<readonly [string, Pick<StoredSecret, 'versions'>]>,
 ): Promise<ReadonlyMap<string, Pick<StoredSecret, 'versions'>>> {
   const store = await kv.requireEngine(live, path);
   const namespace = withNamespace(live, '');
   const listed = path.endsWith('/') ? await kv.listSecrets(store, path) : [path];
-  const paths = new Set([...listed, ...[...knownPaths].map((known) => known.slice(namespace.length))]);
-  // A secret that cannot be looked up counts as missing. Its comparison with a snapshot then reports the cause.
+  const knownItems = new Map([...known].map(([name, item]) => [name.slice(namespace.length), item]));
+  const paths = new Set([...listed, ...knownItems.keys()]);
+  const skip = (itemPath: string) => {
+    const item = knownItems.get(itemPath);
+    if (item) recovery.print(`skipped ${itemPath}: your token has no permission to read it`);
+    return item?.versions;
+  };
+  // A secret whose name Vault rejects counts as missing. Its comparison with a snapshot then reports the cause.
   const read = async (itemPath: string) => {
-    const reading = ignoreCodes(kv.readVersions(store, itemPath), 'vault_denied');
+    const reading = readVisibleVersions(store, itemPath).then((visible) => visible ?? skip(itemPath));
     const versions = await reading.catch((error: unknown) => {
       if (!isNameRejected(toExpectedError(error, live.server.signal))) throw error;
     });
@@ -48,6 +54,23 @@ export async function readVersionsBelow(
   const items = await inParallel([...paths].filter(isSafeName), read, live.server.signal);
   const existing = new Map(items.filter(([, { versions }]) => versions.length > 0));
   return listItems(recovery, existing, withNamespace(live, path));
+}
+
+/**
+ * Returns the versions of a secret. A token that cannot read its metadata only sees the version that is served.
+ * Returns undefined if it cannot read that either.
+ */
+async function readVisibleVersions(
+  store: kv.SecretsEngine,
+  path: string,
+): Promise<readonly SecretVersion[] | undefined> {
+  const versions = await ignoreCodes(kv.readVersions(store, path), 'vault_denied');
+  if (versions) return versions;
+  const served = await ignoreCodes(kv.readWithVersion(store, path), 'vault_denied');
+  if (!served) return undefined;
+  if (!served.value || !served.version) return [];
+  const { version, expiresAt } = served;
+  return [{ ...version, deletedAt: expiresAt, isSetToExpire: expiresAt !== undefined, isDestroyed: false }];
 }
 
 /** Plans to recover a version of a single secret from Vault. Returns undefined if Vault cannot provide it. */

@@ -496,10 +496,15 @@ describe('on a terminal', () => {
     await fixture.take();
 
     const ssh = startInTerminal(fixture, ['recover', 'ssh/'], node.rootToken);
-    await ssh.until('Is ssh/ a KV or transit engine? [y/N] ');
-    ssh.type('n\r');
     await expectFailureBeforeKeys(ssh, 'raw_storage_endpoint = true');
     expect(ssh.screen).toContain('ssh/: needs sys/raw');
+    expect(ssh.screen).not.toContain('KV or transit');
+
+    // No manifest has this path, as if the daemon could not read sys/mounts.
+    const unknown = startInTerminal(fixture, ['recover', 'unknown/'], node.rootToken);
+    await unknown.until('Is unknown/ a KV or transit engine? [y/N] ');
+    unknown.type('n\r');
+    await expectFailureBeforeKeys(unknown, 'raw_storage_endpoint = true');
 
     const transit = startInTerminal(fixture, ['recover', 'keys/']);
     await transit.until('key 1 of 3: ');

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
+import { fieldOf } from '../../../../src/base/fields.ts';
 import { MINUTE_MS } from '../../../../src/base/units.ts';
 import { checkVault } from '../../../../src/check/check-vault.ts';
 import { fileSecret } from '../../../../src/configuration/local-secrets.ts';
@@ -225,6 +226,18 @@ describe('a login to a real node with TLS', () => {
       check: 'auth method',
       error: { advice: expect.stringContaining('revoked') },
     });
+  });
+
+  it('names the CIDRs as a cause if a token is bound to another network', async () => {
+    const elsewhere = ['10.0.0.0/8'];
+    const login = await createAppRole('elsewhere', { token_bound_cidrs: elsewhere });
+    await vault.write('auth/token/roles/elsewhere', { token_bound_cidrs: elsewhere });
+    const { auth } = await vault.write('auth/token/create/elsewhere', { policies: ['elsewhere'] });
+    const token = testSecret(String(fieldOf(auth, 'client_token')));
+    for (const settings of [login, { token }]) {
+      const { advice } = await expectSnapshotError(downloadSnapshot(openClient(settings)));
+      expect(advice).toContain(`check that the token's "token_bound_cidrs" allow this host's address`);
+    }
   });
 
   it('works with a JWT from a file', async () => {

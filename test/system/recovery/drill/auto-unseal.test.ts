@@ -2,9 +2,10 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import { type AutoUnsealed, startAutoUnsealed } from '../../../e2e/recovery/auto-unsealed.ts';
-import { createRecoveryFixture } from '../../../support/fixtures/recovery-fixture.ts';
+import { clusterNameOf, createRecoveryFixture } from '../../../support/fixtures/recovery-fixture.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
+import { mistype } from '../../../support/recovery/mistype.ts';
 import { appRole } from '../../../support/servers/vault/vault-data.ts';
 
 let cluster: AutoUnsealed;
@@ -32,6 +33,24 @@ it('lets the key holders type several recovery keys', async () => {
   }
   expect(await terminal.ended, terminal.screen).toBe(0);
   expect(terminal.screen).toContain('restored and read');
+});
+
+it('asks for the recovery keys again if one is mistyped, with the KMS and with an emergency kit', async () => {
+  const { config, directory, call } = await prepareHostWithoutKeys();
+  const [first = '', second = ''] = cluster.keys;
+  const kit = `${directory}/kit.json`;
+  const clusterName = await clusterNameOf(cluster.source);
+  for (const args of [
+    ['emergency-kit', kit],
+    ['verify', '--keys', '-'],
+    ['verify', '--keys', kit],
+  ]) {
+    const keys = [first, mistype(second), first, second];
+    const answer = async (prompt: string) => (prompt.includes('recovery key') ? keys.shift()! : clusterName);
+    const { code, stderr } = await call([...args, '--config', config], {}, answer);
+    expect(stderr).toContain('One might be mistyped');
+    expect([code, keys], stderr).toEqual([0, []]);
+  }
 });
 
 it("passes with a warning if its role cannot list auth methods, like the daemon's role", async () => {

@@ -99,6 +99,17 @@ describe('a mass deletion', () => {
   });
 });
 
+it.each<[string, Manifest, true | undefined]>([
+  ['PKI, even without sys/mounts', pki(1), true],
+  ['another type', { ...mountedAt('db/', withEngine(2)), transit_engines: [] }, true],
+  ['transit', { ...mountedAt('db/', withEngine(2)), transit_engines: [UUID] }, undefined],
+  ['a type that an older manifest does not record', mountedAt('db/', withEngine(2)), undefined],
+  ['KV', { ...mountedAt('db/', kvV1(2)), transit_engines: [] }, undefined],
+])('records whether a disabled engine needs sys/raw: %s', (_, earlier, needsRaw) => {
+  const losses = findMassDeletions([earlier], { ...NO_RECORDS, mounts: { other: 'secret/' } }, []);
+  expect(losses.map(({ needs_raw }) => needs_raw)).toEqual([needsRaw]);
+});
+
 it('does not mix storage entries with secrets in the description of a loss', () => {
   const losses = [
     ...findMassDeletions([withEngine(50)], NO_RECORDS, []),

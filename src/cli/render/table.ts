@@ -42,7 +42,7 @@ export function renderRows(
   const hasFewFields = rows.every((row) => Object.keys(row).length <= MAX_TABLE_COLUMNS);
   if (hasFewFields && fits(columns, width)) return renderTable(columns, rows, width, paintHeader);
   if (!hasFewFields || all[0]!.field !== 'cluster')
-    return rows.flatMap((row) => ['', ...renderList(toColumns([row], now), width)]).slice(1);
+    return rows.flatMap((row) => ['', ...renderList(row, now, width)]).slice(1);
 
   // There is no room for the column with the cluster's name, so each cluster gets its own table.
   const tables = [...Map.groupBy(rows, ({ cluster }) => cluster)].flatMap(([name, ofCluster]) => {
@@ -112,8 +112,7 @@ function renderTable(
     const cell = last.cells[index]!;
     const value = row[last.field];
     const isSplit = Array.isArray(value) && value.length > 1 && stringWidth(`${start}${cell}`) > width;
-    const whole = value instanceof RichText ? toOneLineParts(value) : cell;
-    for (const text of isSplit ? value.map((item) => toOneLine(String(item))) : [whole]) {
+    for (const text of isSplit ? value.map((item) => toOneLine(String(item))) : [keepCommands(value, cell)]) {
       lines.push(...wrapText(start, text, width).map((line) => line.trimEnd()));
       start = ' '.repeat(stringWidth(start));
     }
@@ -121,12 +120,18 @@ function renderTable(
   return lines;
 }
 
-/** Prints the only row of these columns. */
-function renderList(columns: readonly Column[], width: number): readonly string[] {
+function renderList(row: Row, now: Date, width: number): readonly string[] {
+  const columns = toColumns([row], now);
   const labelWidth = Math.max(...columns.map(({ field }) => field.length));
-  return columns.flatMap((column) =>
-    wrapText(`${labelOf(column).padEnd(labelWidth)}${SEPARATOR}`, column.cells[0]!, width),
-  );
+  return columns.flatMap((column) => {
+    const label = `${labelOf(column).padEnd(labelWidth)}${SEPARATOR}`;
+    return wrapText(label, keepCommands(row[column.field], column.cells[0]!), width);
+  });
+}
+
+/** Returns the text of a cell for wrapping. If its value has commands, each of them stays in one piece. */
+function keepCommands(value: unknown, cell: string) {
+  return value instanceof RichText ? toOneLineParts(value) : cell;
 }
 
 function labelOf({ field }: Column): string {

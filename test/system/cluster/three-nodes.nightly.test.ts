@@ -135,7 +135,14 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   const hangsFromMs = Date.now();
   first.daemon.signal('SIGSTOP');
   await waitForSnapshots(minio, Date.now() + INTERVAL_MS, 3);
-  const standInAlerts = await nextAlerts([]);
+  const hangAlerts = await nextAlerts([]);
+  // A snapshot is overdue by then. If the first one takes more than a few seconds, that is reported until it arrives.
+  const overdueAlerts = hangAlerts.filter((line) => line.endsWith(': firing: snapshots at aws'));
+  const overdueResolutions = overdueAlerts.map((line) => line.replace('firing', 'resolved'));
+  expect(hangAlerts).toEqual(expect.arrayContaining(overdueResolutions));
+  const standInAlerts = hangAlerts.filter(
+    (line) => ![...overdueAlerts, ...overdueResolutions].includes(line),
+  );
   const possibleAlerts = hostsExcept(first).map(({ name }) => `${name}: firing: stand_in`);
   expect(standInAlerts).not.toEqual([]);
   expect(possibleAlerts).toEqual(expect.arrayContaining([...standInAlerts]));

@@ -10,7 +10,7 @@ import type { Fields } from '../../base/fields.ts';
 import { MINUTE_MS } from '../../base/units.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { Manifest } from '../snapshot/manifest.ts';
-import { isInFuture } from '../snapshot/stored-snapshot.ts';
+import { isFromStandby, isInFuture } from '../snapshot/stored-snapshot.ts';
 import { canarySibling, parseAnnouncement, timeInField } from '../vault/canary.ts';
 import type { Cluster } from './cluster.ts';
 import { graceMs, lastSnapshot, withDueTimes } from './due.ts';
@@ -109,7 +109,7 @@ export async function repeatAnnouncement(
   // While a snapshot is unfinished, nothing is repeated, because its run writes the new name to Vault.
   if (!canary || !isDue || !last?.counts_as_own || isStillTrying(jobs)) return;
   // A snapshot from this node's time as a standby is not on its disk.
-  if (last.manifest?.stands_in_for) return;
+  if (isFromStandby(last)) return;
   const secret = canarySibling(canary, 'latest');
   const repeat = async (requestSignal: AbortSignal) => {
     const { name, taken_at } = last;

@@ -204,7 +204,9 @@ export class Loop {
     };
     this.#requests.set(name, request);
 
-    for (const run of this.#runsOf(name)) run.skipRetries.abort();
+    // A timer also runs `--once` on a stand-in. That request will be rejected, so it must not end any retries.
+    if (allowsStandby || this.state.role !== 'standby')
+      for (const run of this.#runsOf(name)) run.skipRetries.abort();
     this.#listAgain();
     return (await request.promise) as Result;
   }

@@ -2,7 +2,8 @@
 // There is no lease, and the daemons do not talk to each other. A standby's snapshot has the field
 // `stands_in_for` in its manifest, and every node concludes the rest from its listings:
 //
-// - **Start.** A standby starts when it would otherwise report that the leader's daemon has stopped.
+// - **Start.** A standby starts when it would otherwise report that the leader's daemon has stopped, but no
+//   sooner than one grace period after its own restart or an outage of its Vault.
 // - **Continue.** It keeps the schedule while the latest stand-in snapshot is its own. So if two standbys
 //   start together, only one continues. The other one waits for it as it would for the leader.
 // - **Hand back.** It takes each snapshot half a grace period late, so a leader's daemon that is back goes
@@ -10,15 +11,18 @@
 //
 // A standby can be wrong, for example if it has a shorter `frequency` than a healthy leader. So it only adds:
 // it deletes no snapshot, records no `retain`, and its snapshots displace none of the leader's (`holds.ts`). It
-// does not write the canary either, which would pass for a sign of life from the leader's daemon, and silence
-// the alert while every attempt fails.
+// leaves the alias alone. It does not write the canary either, which would pass for a sign of life from the
+// leader's daemon, and silence the alert while every attempt fails.
 //
-// The command `snapshot` on a standby has the same limits and the same field, but another `reason`. Such a
-// snapshot neither starts nor ends a stand-in. This file only decides, and the usual jobs do the work.
+// The command `snapshot` on a standby takes the same path and sets the same field, but with another `reason`.
+// Such a snapshot neither starts nor ends a stand-in, and counts toward `retain` like any manual snapshot.
+//
+// This file only decides, and the usual jobs do the work.
 
 import { takenAt } from '../snapshot/name.ts';
 import {
   isFromOtherCluster,
+  isFromStandby,
   isInFuture,
   isStandInSnapshot,
   isVerifiedRegularSnapshot,
@@ -29,7 +33,7 @@ import {
   type ClusterState,
   type DestinationState,
   type Failure,
-  latestOf,
+  type LastSnapshot,
   type Time,
   toTime,
 } from './state/cluster-state.ts';
@@ -56,6 +60,14 @@ export function isStandingIn(state: ClusterState): boolean {
   return ownNames.length > 0 && ownNames.includes(findStandIn(state)?.name ?? '');
 }
 
+/** Whether this standby stands in, and nothing keeps it from storing snapshots at one destination at least. */
+export function storesAsStandIn(state: ClusterState): boolean {
+  if (!isStandingIn(state)) return false;
+  return state.destinations.some(
+    (destination) => standInDueAt(destination, state) && !findStandInFailure(destination, state),
+  );
+}
+
 function shouldStart(state: ClusterState): boolean {
   const shared = state.destinations.filter(({ is_per_node }) => !is_per_node);
   // If another node stands in, a destination that it cannot serve is no sign that it has stopped.
@@ -63,9 +75,14 @@ function shouldStart(state: ClusterState): boolean {
   const served = shared.filter(
     (destination) => acceptsStandbys(destination) && (!standIn || findCopy(standIn, destination)),
   );
+  if (served.length === 0) return false;
+
   // After an outage of Vault, the wait is long over, but the leader's daemon has not had its chance yet.
   const standbyMs = Date.parse(state.at) - Date.parse(state.standby_since ?? state.at);
   if (served.every((destination) => standbyMs < gracePeriodMs(destination))) return false;
+
+  // A new snapshot at any shared destination can show that the leader's daemon is alive. But the wait also has
+  // to be over at one that a stand-in serves. The others stay overdue, so every standby would start.
   return seemsLeaderDaemonStopped(state, shared) && seemsLeaderDaemonStopped(state, served);
 }
 
@@ -113,10 +130,7 @@ function hasEnded(
 }
 
 function isLeadersSnapshot(snapshot: StoredSnapshot): boolean {
-  const { manifest } = snapshot;
-  return (
-    isVerifiedRegularSnapshot(snapshot) && manifest !== undefined && manifest.stands_in_for === undefined
-  );
+  return isVerifiedRegularSnapshot(snapshot) && snapshot.manifest !== undefined && !isFromStandby(snapshot);
 }
 
 function findCopy({ name }: StoredSnapshot, { snapshots }: DestinationState): StoredSnapshot | undefined {
@@ -127,21 +141,29 @@ function arrivalMs({ taken_at, stored_at }: StoredSnapshot): number {
   return Math.max(Date.parse(taken_at), Date.parse(stored_at));
 }
 
+/** Whether this node stood in when it last knew its role. */
+export function wasStandingIn({ destinations }: ClusterState): boolean {
+  return destinations.some(({ stand_in_upload }) => stand_in_upload);
+}
+
 /** Forgets that this node has stood in once that is over, so that no later deletion can revive it. */
 export function withoutEndedStandIn(state: ClusterState): ClusterState {
-  const hasStoodIn = state.destinations.some(({ stand_in_upload }) => stand_in_upload);
-  if (!hasStoodIn || state.role === 'unknown' || isStandingIn(state)) return state;
+  if (!wasStandingIn(state) || state.role === 'unknown' || isStandingIn(state)) return state;
   const destinations = state.destinations.map(({ stand_in_upload: _, ...destination }) => destination);
   return { ...state, destinations };
 }
 
-/** Returns when the latest snapshot was taken that is not from a standby, as far as this node knows. */
-export function latestLeadersSnapshotAt({ destinations }: ClusterState): Time | undefined {
+/** Returns the latest snapshot that is not from a standby, as far as this node knows. */
+export function latestLeadersSnapshot({
+  destinations,
+}: ClusterState): StoredSnapshot | LastSnapshot | undefined {
   const candidates = destinations.flatMap(({ snapshots, last }) => [
     snapshots.find((snapshot) => isLeadersSnapshot(snapshot) && snapshot.taken_at <= (last?.taken_at ?? '')),
-    last?.manifest?.stands_in_for === undefined ? last : undefined,
+    last && !isFromStandby(last) ? last : undefined,
   ]);
-  return latestOf(candidates.map((snapshot) => snapshot?.taken_at));
+  return candidates
+    .filter((snapshot) => snapshot !== undefined)
+    .sort((a, b) => Date.parse(b.taken_at) - Date.parse(a.taken_at))[0];
 }
 
 /** Returns why this standby's last attempt to stand in at a destination has failed. */

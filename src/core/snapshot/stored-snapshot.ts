@@ -197,9 +197,14 @@ export function isSafetySnapshot({ manifest }: StoredSnapshot): boolean {
   return manifest?.reason === 'before a restore';
 }
 
+/** Whether a standby has taken the snapshot, either as a stand-in or for the command `snapshot`. */
+export function isFromStandby({ manifest }: Pick<StoredSnapshot, 'manifest'>): boolean {
+  return manifest?.stands_in_for !== undefined;
+}
+
 /** Whether a standby has taken the snapshot on its schedule, in place of the leader's daemon. */
-export function isStandInSnapshot({ manifest }: StoredSnapshot): boolean {
-  return manifest?.stands_in_for !== undefined && manifest.reason === 'schedule';
+export function isStandInSnapshot(snapshot: StoredSnapshot): boolean {
+  return isFromStandby(snapshot) && snapshot.manifest?.reason === 'schedule';
 }
 
 /** Returns the snapshots with which `restore` has recorded that it succeeded, latest first. */

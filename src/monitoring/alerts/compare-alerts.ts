@@ -8,7 +8,7 @@
 import * as v from 'valibot';
 import { DateString, type Parsed } from '../../base/schema.ts';
 import { DAY_MS } from '../../base/units.ts';
-import { findStandIn, latestLeadersSnapshotAt } from '../../core/cluster/stand-in.ts';
+import { findStandIn, isStandingIn, latestLeadersSnapshot } from '../../core/cluster/stand-in.ts';
 import type { ClusterState, DestinationState, JobState } from '../../core/cluster/state/cluster-state.ts';
 import { isDamage } from '../../core/storage/snapshots/markers.ts';
 import { findSeriousLosses } from '../problems/destination-problems.ts';
@@ -162,7 +162,9 @@ function outcomeOfVanishedProblem({ topic, destination, since }: Alert, state: C
   // If this node has become a standby, there are two cases in which it cannot tell whether the problem is
   // gone. The problem is about a job that only the leader runs, or about a destination whose new snapshots
   // only the leader can see. The alert is then left to the new leader.
-  const needsLeader = resolvedBy === 'leader job' || affected.length === 0;
+  const isLeadersJob =
+    resolvedBy === 'leader job' || (resolvedBy === 'stand-in or leader job' && !isStandingIn(state));
+  const needsLeader = isLeadersJob || affected.length === 0;
   if (needsLeader && state.role === 'standby') return 'handed over';
   // Damage that could not be marked at the destination is only known to the leader that has found it.
   const isSharedDamage =
@@ -173,6 +175,7 @@ function outcomeOfVanishedProblem({ topic, destination, since }: Alert, state: C
   switch (resolvedBy) {
     case 'Vault check':
     case 'leader job':
+    case 'stand-in or leader job':
       return resolvedIf(state.role !== 'unknown');
     case 'listing':
       return resolvedIf(affected.some(wasListed));
@@ -189,7 +192,7 @@ function outcomeOfVanishedProblem({ topic, destination, since }: Alert, state: C
     case 'job':
       return resolvedIf(jobs.every((name) => name in state.jobs));
     case 'leader snapshot':
-      return resolvedIf(!findStandIn(state) && (latestLeadersSnapshotAt(state) ?? '') > since);
+      return resolvedIf(!findStandIn(state) && (latestLeadersSnapshot(state)?.taken_at ?? '') > since);
     case 'new snapshot':
       // A new snapshot moves `due_at` into the future. So a future `due_at` shows that a snapshot has
       // arrived.

@@ -12,8 +12,14 @@ import { DAY_MS } from '../../base/units.ts';
 import { findingsOf } from '../../core/catalog/memory.ts';
 import { isOverdue, lastSnapshot } from '../../core/cluster/due.ts';
 import { seemsLeaderDaemonStopped } from '../../core/cluster/leader-daemon.ts';
-import { awaitsStandIn, isStandingIn } from '../../core/cluster/stand-in.ts';
+import {
+  awaitsStandIn,
+  isStandingIn,
+  latestLeadersSnapshot,
+  wasStandingIn,
+} from '../../core/cluster/stand-in.ts';
 import type { ClusterState, DestinationState } from '../../core/cluster/state/cluster-state.ts';
+import { isFromStandby } from '../../core/snapshot/stored-snapshot.ts';
 import type { Problem } from './problem.ts';
 import { rulesOfTopic } from './topics.ts';
 
@@ -66,12 +72,12 @@ function letsLeaderWarnFirst(
 
 /**
  * Whether this node sends an alert that its Vault is unreachable or sealed, while no snapshot is overdue yet.
- * The node that was the last leader always sends it. Any other node waits for a snapshot from after the start
- * of its outage, which shows that the rest of the cluster works. So an outage of the whole cluster causes
- * only one alert.
+ * The last leader always sends it, and so does a stand-in. Any other node waits for a snapshot from after the
+ * start of its outage, which shows that the rest of the cluster works. So an outage of the whole cluster
+ * usually causes only one alert.
  */
 function reportsVaultOutage(state: ClusterState): boolean {
-  if (!isAnotherNodeLeader(state)) return true;
+  if (!isAnotherNodeLeader(state) || wasStandingIn(state)) return true;
   const latestSnapshotAt = lastSnapshot(state.destinations)?.taken_at ?? '';
   return latestSnapshotAt > (state.vault.failure?.since ?? '');
 }
@@ -109,15 +115,18 @@ export function reportsForCluster(state: ClusterState, now: Date): boolean {
 
 /**
  * Whether another node is the leader. If Vault cannot say that for sure, the node that stored the latest
- * snapshot counts as the leader, unless it did that as a standby.
+ * snapshot counts as the leader. The snapshots of standbys are ignored for that.
  */
-function isAnotherNodeLeader({ role, vault, destinations }: ClusterState): boolean {
+function isAnotherNodeLeader(state: ClusterState): boolean {
+  const { role, vault, destinations, node } = state;
   if (role === 'standby') return true;
   const isRoleUncertain = role === 'unknown' || vault.is_assumed === true;
   const latest = lastSnapshot(destinations);
-  return (
-    isRoleUncertain && (latest?.counts_as_own === false || latest?.manifest?.stands_in_for !== undefined)
-  );
+  if (!isRoleUncertain || !latest) return false;
+  if (!isFromStandby(latest)) return !latest.counts_as_own;
+  // Only the latest snapshot has `counts_as_own`, so for an earlier one, the name of the node decides.
+  const leaders = latestLeadersSnapshot(state);
+  return leaders !== undefined && leaders.manifest?.node !== node;
 }
 
 /**

@@ -4,7 +4,7 @@ import {
   acceptsStandbys,
   findStandIn,
   findStandInFailure,
-  latestLeadersSnapshotAt,
+  latestLeadersSnapshot,
 } from '../../core/cluster/stand-in.ts';
 import type { ClusterState, DestinationState, Failure } from '../../core/cluster/state/cluster-state.ts';
 import { advise, cli, formatMessage, meaningOf, partsOf } from '../../errors.ts';
@@ -60,14 +60,18 @@ export function* checkSnapshots(state: ClusterState, now: Date): Generator<Probl
     for (const destination of overdue) yield describeSlowSnapshot(destination);
   } else if (role !== 'unknown') {
     for (const destination of overdue) yield describeInactiveLeader(destination, state, now);
-    yield* checkStandIn(state);
+    yield* checkStandIn(state, now);
   }
 }
 
 /** Reports that a standby takes the snapshots in place of the leader's daemon. */
-function* checkStandIn(state: ClusterState): Generator<ProblemDraft> {
+function* checkStandIn(state: ClusterState, now: Date): Generator<ProblemDraft> {
   const manifest = findStandIn(state)?.manifest;
-  if (!manifest) return;
+  // If the stand-in's own snapshots are overdue, that is the problem. An open alert stays open meanwhile.
+  const isOnTime = state.destinations.some(
+    (destination) => acceptsStandbys(destination) && !isOverdue(destination, now),
+  );
+  if (!manifest || !isOnTime) return;
   const { node, stands_in_for: leader, taken_at } = manifest;
   const skipped = state.destinations
     .filter((destination) => !acceptsStandbys(destination))
@@ -77,7 +81,7 @@ function* checkStandIn(state: ClusterState): Generator<ProblemDraft> {
   const advice = advise`run ${cli('status')} on the leader (${leader ?? ''}) to see the cause, and start its daemon
     if none is running. If the leader has a longer "frequency" than ${node}, set the same on all nodes.
     Then run ${cli('snapshot')} there. Until then, old snapshots can pile up${skippedNote}`;
-  const since = latestLeadersSnapshotAt(state) ?? taken_at;
+  const since = latestLeadersSnapshot(state)?.taken_at ?? taken_at;
   yield draftProblem('stand_in', { code: 'stale', fact, advice, since });
 }
 

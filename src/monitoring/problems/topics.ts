@@ -22,6 +22,7 @@ export interface TopicRules {
    *   a watcher.
    * - `leader job`: this node is the leader or a watcher, so it still runs the job that had failed. If this
    *   node has become a standby, it closes the alert and leaves the problem to the new leader.
+   * - `stand-in or leader job`: like `leader job`, but a stand-in runs that job, too.
    * - `manifests`: this node can list the destination, and read the manifests there.
    * - `access check`: like `listing`. But only a standby checks its keys, so a leader has to store a snapshot.
    * - `measurement`: this process has measured the disk.
@@ -37,6 +38,7 @@ export interface TopicRules {
     | 'leader snapshot'
     | 'Vault check'
     | 'leader job'
+    | 'stand-in or leader job'
     | 'manifests'
     | 'access check'
     | 'measurement'
@@ -106,11 +108,16 @@ const TOPICS = {
   notify: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 0, guide: CAN_WAIT },
   protection: {
     reportedBy: 'one node',
-    resolvedBy: 'leader job',
+    resolvedBy: 'stand-in or leader job',
     delayMs: 0,
     guide: 'a-snapshot-is-not-protected',
   },
-  retention: { reportedBy: 'one node', resolvedBy: 'leader job', delayMs: HOUR_MS, guide: CAN_WAIT },
+  retention: {
+    reportedBy: 'one node',
+    resolvedBy: 'stand-in or leader job',
+    delayMs: HOUR_MS,
+    guide: CAN_WAIT,
+  },
   // A rotation can destroy the old secret ID a moment before it delivers the new one.
   secret_id: { reportedBy: 'each node', resolvedBy: 'Vault check', delayMs: 10 * MINUTE_MS, guide: CAN_WAIT },
   secret_store: {

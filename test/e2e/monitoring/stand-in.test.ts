@@ -1,15 +1,19 @@
 // Tests when a standby takes snapshots in place of the leader's daemon, and which alerts are sent. The nodes
 // share a bucket and a fake clock that starts at 12:00, and snapshots are due on the hour.
 
+import { once } from 'node:events';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import type { Destination } from '../../../src/core/cluster/cluster.ts';
+import type { Job, Task } from '../../../src/core/cluster/jobs/job.ts';
 import { snapshotJob } from '../../../src/core/cluster/jobs/snapshot-job.ts';
+import { type ClusterState, toFailure } from '../../../src/core/cluster/state/cluster-state.ts';
 import { SnapshotError } from '../../../src/errors.ts';
 import type { Alert } from '../../../src/monitoring/alerts/message.ts';
 import { Notifier, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
 import { renderMetrics } from '../../../src/monitoring/metrics.ts';
+import { findProblems } from '../../../src/monitoring/problems/problems.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { LEADER, LEADER_ADDRESS, STANDBY } from '../../support/fakes/fake-vault.ts';
 import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
@@ -200,6 +204,91 @@ describe("while the leader's daemon is stopped, a standby", () => {
     await advanceTo('14:30');
     expect(sent).toEqual(['14:15 b + snapshots aws']);
   });
+
+  it('reports an outage of the whole cluster before a snapshot is overdue', async () => {
+    const { start, advanceTo, sent } = await createAbandonedCluster();
+    const standIn = await start('b');
+    await advanceTo('14:05');
+    for (const { vault } of [standIn, await start('c')]) vault.leaderships = [SEALED];
+    await advanceTo('15:20');
+    expect(sent.map((line) => line.slice(6))).toEqual(['b + stand_in', 'b + vault']);
+  });
+
+  it('leaves the alias alone, and sends no alert about it, even after it was killed during a snapshot', async () => {
+    const { start, advanceTo, bucket, alerts, clock } = await createAbandonedCluster();
+    const changes = { alias: 'latest.snap' };
+    const { loop, stop } = await start('b', { changes });
+    await advanceTo('14:05');
+    await stop();
+    // After a kill, loading the state file adds this failure.
+    const alias_failure = toFailure(new SnapshotError('failed', 'might be outdated'), clock.now());
+    const destinations = loop.state.destinations.map((destination) => ({ ...destination, alias_failure }));
+    await start('b', { changes, state: { ...loop.state, destinations } });
+    await advanceTo('15:20');
+
+    expect(bucket.objects.has('snaps/latest.snap')).toBe(false);
+    expect(new Set(alerts.map(({ topic }) => topic))).toEqual(new Set(['stand_in']));
+  });
+
+  it('has the metric "standing_in" at 0 while it can store nothing', async () => {
+    const { start, advanceTo, bucket } = await createAbandonedCluster();
+    const { loop } = await start('b');
+    await advanceTo('14:05');
+    const metricsOf = (state: ClusterState) => renderMetrics([state], new Date(state.at));
+    const key_failure = toFailure(new SnapshotError('secret_unavailable', 'no key'), new Date(loop.state.at));
+    expect(metricsOf({ ...loop.state, key_failure })).toContain('standing_in{cluster="prod"} 0');
+
+    denyUploads(bucket, 'snap');
+    await advanceTo('15:20');
+    expect(metricsOf(loop.state)).toContain('standing_in{cluster="prod"} 0');
+  });
+
+  it('keeps retrying an upload if a timer runs --once', async () => {
+    const { start, advanceTo } = await createAbandonedCluster();
+    const started = Promise.withResolvers<Task>();
+    const run = async (task: Task) => {
+      started.resolve(task);
+      await once(task.signal, 'abort');
+      return { stored: [], errors: {} };
+    };
+    const { runOnce, takeSnapshot } = await start('b', { hasSlowRuns: true, run });
+    await advanceTo('14:05');
+    const { skipRetries } = await started.promise;
+
+    await expect(runOnce()).rejects.toMatchObject({ code: 'standby' });
+    expect(skipRetries.aborted).toBe(false);
+    takeSnapshot().catch(() => undefined);
+    expect(skipRetries.aborted).toBe(true);
+  });
+
+  it('resolves its alert about the catalog when that is repaired, and no earlier', async () => {
+    const { start, advanceTo, bucket, sent, closed } = await createAbandonedCluster();
+    const repair = denyUploads(bucket, 'catalog');
+    await start('b');
+    await advanceTo('15:20');
+    await (await start('c')).takeSnapshot();
+    await advanceTo('15:40');
+    expect(sent.map((line) => line.slice(6))).toEqual(['b + stand_in', 'b + retention aws']);
+
+    repair();
+    await advanceTo('16:40');
+    expect(closed).toMatchObject([{ topic: 'retention' }]);
+    expect(closed[0]).not.toHaveProperty('reason');
+  });
+
+  it('is no longer said to stand in once its own snapshots are overdue, but its alert stays open', async () => {
+    const { start, advanceTo, sent } = await createAbandonedCluster();
+    const standIn = await start('b');
+    await advanceTo('14:05');
+    await standIn.stop();
+    const { loop } = await start('watcher');
+    await advanceTo('16:00');
+    expect(findProblems(loop.state, new Date(loop.state.at))).toMatchObject([{ topic: 'snapshots' }]);
+    expect(sent.slice(1).map((line) => line.slice(6))).toEqual([
+      'watcher + stand_in',
+      'watcher + snapshots aws',
+    ]);
+  });
 });
 
 it('leaves the first snapshot after an outage of Vault to the leader', async () => {
@@ -261,6 +350,19 @@ describe('a manual snapshot on a standby', () => {
     expect(pings.filter((line) => line.includes(' b '))).toEqual([]);
   });
 
+  it('does not keep the leader from reporting an outage of the whole cluster', async () => {
+    const { start, advanceTo, sent } = createFixture();
+    const leader = await start('leader');
+    await advanceTo('12:01');
+    const standby = await start('b');
+    await advanceTo('12:02');
+    await standby.takeSnapshot();
+    await advanceTo('12:20');
+    for (const { vault } of [leader, standby]) vault.leaderships = [SEALED];
+    await advanceTo('13:25');
+    expect(sent.map((line) => line.slice(6))).toEqual(['leader + vault']);
+  });
+
   it('is not retried, and causes no alert, if it fails', async () => {
     const { start, advanceTo, sent } = createFixture();
     await start('leader');
@@ -293,11 +395,27 @@ async function createAbandonedCluster(canary?: typeof CANARY) {
   return fixture;
 }
 
+/** Denies each upload whose key contains this text, until the returned function is called. */
+function denyUploads(bucket: MemoryStorage, text: string): () => void {
+  const step = bucket.step.bind(bucket);
+  bucket.step = async (name, key, signal) => {
+    if (name === 'open' && key.includes(text)) throw new SnapshotError('storage_denied', 'denied');
+    await step(name, key, signal);
+  };
+  return () => {
+    bucket.step = step;
+  };
+}
+
 interface NodeOptions {
   /** The node's settings for the bucket. */
   readonly changes?: Partial<Destination>;
   readonly others?: readonly Destination[];
+  /** The state that an earlier process has saved. */
+  readonly state?: ClusterState;
   readonly hasSlowRuns?: boolean;
+  /** Replaces the work of a slow run. */
+  readonly run?: Job['run'];
 }
 
 function createFixture(canary?: typeof CANARY) {
@@ -307,6 +425,7 @@ function createFixture(canary?: typeof CANARY) {
   /** A line "TIME NODE SIGN TOPIC DESTINATION" for each alert, with `+` for firing and `-` for resolved. */
   const sent: string[] = [];
   const alerts: Alert[] = [];
+  const closed: Alert[] = [];
   const pings: string[] = [];
   let runningNodes = 0;
 
@@ -323,6 +442,7 @@ function createFixture(canary?: typeof CANARY) {
             record('-', resolved);
             record('+', firing);
             alerts.push(...firing);
+            closed.push(...resolved);
           },
         },
       ],
@@ -333,7 +453,7 @@ function createFixture(canary?: typeof CANARY) {
   };
 
   /** Starts the loop and the notifier of a node. It is a standby, unless its name is `leader` or `watcher`. */
-  const start = async (node: string, { changes, others = [], hasSlowRuns }: NodeOptions = {}) => {
+  const start = async (node: string, { changes, others = [], state, hasSlowRuns, run }: NodeOptions = {}) => {
     const settings = {
       clock,
       node,
@@ -346,9 +466,10 @@ function createFixture(canary?: typeof CANARY) {
     vault.leaderships = [node === 'leader' ? LEADER : STANDBY];
     vault.routeToLeader = 'open';
     vault.secrets = secrets;
+    if (state) fixture.state = state;
     const snapshots = snapshotJob(cluster);
     const { loop, stop: stopLoop } = hasSlowRuns
-      ? { loop: startLoopWithRunningClock(fixture, [snapshots]), stop: undefined }
+      ? { loop: startLoopWithRunningClock(fixture, [{ ...snapshots, ...(run && { run }) }]), stop: undefined }
       : startLoopWithRetention(fixture);
 
     const deps = { ...ownedDirectory(directory), owner: { host: node, pid: 1, startedMs: 0 }, log, clock };
@@ -362,7 +483,7 @@ function createFixture(canary?: typeof CANARY) {
     };
     onTestFinished(stop);
     const takeSnapshot = () => loop.request(snapshots, 'on request', undefined, { allowsStandby: true });
-    return { vault, loop, stop, takeSnapshot };
+    return { vault, loop, stop, takeSnapshot, runOnce: () => loop.request(snapshots) };
   };
 
   /** Advances the clock to a time such as `14:00`. Each node's loop and notifier wait for it. */
@@ -375,5 +496,5 @@ function createFixture(canary?: typeof CANARY) {
       const { taken_at, node } = JSON.parse(`${bucket.objects.get(`snaps/manifests/${name}.json`)!.bytes}`);
       return `${taken_at.slice(11, 16)} ${node}`;
     });
-  return { clock, bucket, sent, alerts, pings, start, advanceTo, snapshots };
+  return { clock, bucket, sent, alerts, closed, pings, start, advanceTo, snapshots };
 }

@@ -161,10 +161,11 @@ const ALIAS_RETRY_MS = 5 * MINUTE_MS;
 /**
  * Whether this snapshot may be copied to the alias. A script that restores from the alias checks nothing. So
  * the alias never gets a snapshot that our own commands would skip: a suspicious snapshot, or the safety
- * snapshot from before a restore.
+ * snapshot from before a restore. It gets none from a standby either, whose upload could end after a newer
+ * one of the leader.
  */
-function isFitForAlias({ suspicious, reason }: Manifest): boolean {
-  return suspicious.length === 0 && reason !== 'before a restore';
+function isFitForAlias({ suspicious, reason, stands_in_for }: Manifest): boolean {
+  return suspicious.length === 0 && reason !== 'before a restore' && stands_in_for === undefined;
 }
 
 /**
@@ -209,8 +210,6 @@ async function updateAlias(
   } catch (error) {
     return logFailure(error, 'cannot update the alias', key);
   }
-  // A standby deletes nothing. Its setting `encrypt` might differ from the leader's.
-  if (run.state.role === 'standby') return undefined;
   const formerKey = formerAliasKey(destination, alias, snapshot.name);
   try {
     await removeFormerAlias(destination, formerKey, run.signal);

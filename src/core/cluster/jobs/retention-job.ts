@@ -11,7 +11,7 @@ import { inspectNewFiles } from '../../catalog/read/inspect-new-files.ts';
 import { readView } from '../../catalog/read/read-view.ts';
 import { planUpdate, type Update } from '../../catalog/retention/plan.ts';
 import type { ListedView } from '../../catalog/view.ts';
-import { findRestores } from '../../snapshot/stored-snapshot.ts';
+import { findRestores, isFromStandby } from '../../snapshot/stored-snapshot.ts';
 import type { Storage } from '../../storage/storage.ts';
 import { type Cluster, type Destination, hasCatalog } from '../cluster.ts';
 import { type ClusterState, latestOf, viewOf } from '../state/cluster-state.ts';
@@ -34,9 +34,9 @@ export function retentionJob(cluster: Cluster, { isOnce = false } = {}): Job {
     },
     runsOn: 'leader',
     // A standby only adds its snapshots to the catalog, so that losses and mass deletions are still reported.
-    dueOnStandby({ name, last }, { last_success }) {
-      const isFromStandby = last?.counts_as_own && last.manifest?.stands_in_for !== undefined;
-      return isFromStandby && last.from > (last_success?.[name] ?? '') ? last.from : undefined;
+    dueOnStandby({ name, last, stand_in_upload }, { last_success }) {
+      const storedAt = last?.counts_as_own && isFromStandby(last) ? last.from : stand_in_upload?.stored_at;
+      return storedAt && storedAt > (last_success?.[name] ?? '') ? storedAt : undefined;
     },
     async run(task) {
       const { state, signal } = task;

@@ -131,8 +131,8 @@ export function applyListing(
     failure: undefined,
     read_failure: readError && toFailure(readError, now, destination.read_failure),
     // A standby forgets the alias and protection failures of its earlier snapshots. The node that stores
-    // the snapshots now reports such failures itself.
-    alias_failure: storesSnapshots ? destination.alias_failure : undefined,
+    // the snapshots now reports such failures itself. Only the leader updates the alias.
+    alias_failure: role === 'standby' ? undefined : destination.alias_failure,
     protection_failure: storesSnapshots ? destination.protection_failure : undefined,
     // A listing that began during an outage can succeed with a retry, so only its end shows that the outage
     // is over.

@@ -119,6 +119,14 @@ it.each([
   expect(await simulate({ life: 'faulty', days: 0.55, seed, events })).toEqual([]);
 });
 
+it.each([
+  { seed: 4, canary: 'with a canary' },
+  { seed: 1, canary: 'without a canary' },
+])('stands in $canary once a bucket no longer refuses the standbys', async ({ seed }) => {
+  const events = ['0.5 configure 1 3 0 near', '2.2 abandon 540', '2.5 break near refuses 240'];
+  expect(await simulate({ life: 'faulty', days: 0.42, seed, events })).toEqual([]);
+});
+
 it('alerts while no standby can reach the leader whose daemon is stopped', async () => {
   const events = ['1 break route1 blocked 600', '1 break route2 blocked 600', '2.2 abandon 720'];
   expect(await simulate({ life: 'faulty', days: 0.7, seed: 4, events })).toEqual([]);

@@ -378,7 +378,9 @@ export class Alerts {
         return this.#hasMissingSnapshots(host, alert, windowMs);
       case 'stand_in':
         if (!acceptsDoubt) return this.#standIns.isCertainlyActive;
-        return hasOutage || isUnreadable || this.#standIns.mightBeActive(windowMs + LISTING_INTERVAL_MS);
+        // A host that cannot read a destination does not see that the leader's daemon is back.
+        if ((hasOutage || isUnreadable) && this.#standIns.hasAnyStoodIn) return true;
+        return this.#standIns.mightBeActive(windowMs + LISTING_INTERVAL_MS);
       case 'snapshots':
         return this.#lacksNewSnapshot(host, alert, faults, windowMs);
       default:

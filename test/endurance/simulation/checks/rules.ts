@@ -177,11 +177,8 @@ export class Rules implements Observer {
       destination !== 'disk' || this.#cluster.shape.hasCanary || leader.hasRunUndisturbed(HOUR_MS);
     const isReported =
       this.#alerts.has('snapshots', subject) || this.#alerts.has('vault', subject) || this.#alerts.isChanging;
-    // Standbys that a bucket refuses report their lack of access instead, and wait again once they have it back.
-    const recentFaults = this.#cluster.faultsWithin(this.#cluster.intervalMs(DAY_MS) + 4 * STEP_MS, subject);
     const isLeaderAway = !leader.isRunning || leader.startedMs > nowMs - 4 * STEP_MS;
-    const isRefused = this.#alerts.has('access', subject) || !this.#cluster.faultOf(subject);
-    if (isLeaderAway && recentFaults.includes('refuses') && isRefused) return;
+    if (isLeaderAway && this.#isExplainedByRefusal(subject)) return;
     const intervals = this.#cluster.shape.isOrdinary ? 1 : 2;
     if (
       nowMs - lastMs > intervals * this.#cluster.intervalMs(DAY_MS) + 4 * STEP_MS &&
@@ -189,6 +186,18 @@ export class Rules implements Observer {
       !isReported
     )
       this.#cluster.violate(`${subject}: no snapshot since ${hoursAt(lastMs)}, and no alert`);
+  }
+
+  /**
+   * Whether the standbys report that a bucket refuses them, or have just got their access back. Without a canary,
+   * they cannot know whether it has refused the leader, too, so they give the leader two grace periods again.
+   */
+  #isExplainedByRefusal(subject: string): boolean {
+    const waitMs = this.#cluster.shape.hasCanary
+      ? 0
+      : Math.min(2 * HOUR_MS, this.#cluster.intervalMs(DAY_MS));
+    if (!this.#cluster.faultsWithin(waitMs + 3 * STEP_MS, subject).includes('refuses')) return false;
+    return this.#alerts.has('access', subject) || !this.#cluster.faultOf(subject);
   }
 
   /** Checks that retention has removed old snapshots from the destination and from its catalog. */
@@ -210,15 +219,15 @@ export class Rules implements Observer {
     const old = snapshots.filter(({ name, storedMs }) => storedMs < nowMs - DAY_MS && !kept.includes(name));
     // The snapshots of a stand-in displace none of the leader's.
     const leaders = snapshots.filter(({ name }) => !this.#cluster.standInNames.has(name));
-    const allowed = this.#cluster
+    const rules = this.#cluster
       .settingsWithin(DAY_MS)
-      .flatMap((own) => this.#cluster.retainHistoryAt(leader, destination).mayObey(own, HOUR_MS))
-      .flatMap((settings) => [
-        ...keptBy(settings, destination, snapshots),
-        ...keptBy(settings, destination, old),
-        ...keptBy(settings, destination, leaders),
-        ...this.#breaks.mayKeep(leader, destination, settings),
-      ]);
+      .flatMap((own) => this.#cluster.retainHistoryAt(leader, destination).mayObey(own, HOUR_MS));
+    const allowed = rules.flatMap((settings) => [
+      ...keptBy(settings, destination, snapshots),
+      ...keptBy(settings, destination, old),
+      ...keptBy(settings, destination, leaders),
+      ...this.#breaks.mayKeep(leader, destination, settings),
+    ]);
     const extra = old.findLast(({ name }) => !allowed.includes(name));
     // The documentation says: "At most a tenth of the snapshots is deleted at a time, or ten if that's more.
     // The oldest go first."
@@ -228,10 +237,15 @@ export class Rules implements Observer {
     if (extra && !(isShrinking && deleted < extra.name))
       this.#cluster.violate(`${subject}: still has ${extra.name}`);
 
-    // A missing snapshot leaves the catalog when retention would have deleted it.
+    // A missing snapshot leaves the catalog when retention would have deleted it. The latest snapshot can be too new
+    // for the catalog.
+    const settled = leaders.filter(({ storedMs }) => storedMs < nowMs - HOUR_MS);
     for (const loss of leader.expectedAt(destination)) {
       const isPinned = [...losses, ...pins].some(({ name }) => name === loss.name);
-      const mightBeHeld = leaders.length < snapshots.length;
+      const mightBeHeld =
+        leaders.length < snapshots.length &&
+        !this.#cluster.standInNames.has(loss.name) &&
+        rules.some((settings) => keptBy(settings, destination, [...settled, loss]).has(loss.name));
       const isKept = isPinned || mightBeHeld || this.#breaks.isAfter(leader, destination, loss.name);
       if (!isKept && loss.endMs < nowMs - DAY_MS && leader.hasRunUndisturbed(DAY_MS / 4, destination))
         this.#cluster.violate(`${subject}: the catalog still expects ${loss.name}`);

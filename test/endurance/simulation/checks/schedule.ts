@@ -20,6 +20,8 @@ export class Schedule {
   readonly #cluster: SimulatedCluster;
   /** The scheduled snapshots of the last day, including deleted ones, by the objects of their destination. */
   readonly #taken = new Map<Objects, readonly Scheduled[]>();
+  /** When a handover last caused an extra snapshot, by the objects of its destination. */
+  readonly #doubledMs = new Map<Objects, number>();
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster;
@@ -59,19 +61,26 @@ export class Schedule {
       (scheduled.host !== host && scheduled.storedMs > takenMs) ||
       (isSlow && host.stateLostMs >= scheduled.takenMs) ||
       (isSlow && isNewLeader && scheduled.host !== host && scheduled.storedMs > electedMs - 2 * STEP_MS);
-    // A stand-in can start or hand back at the moment when another node takes a snapshot, but not twice in a row.
-    const previous = earlier.filter(({ takenMs: ms }) => ms < beganMs && ms >= beganMs - everyMs);
-    const didBefore = (run: Pick<Scheduled, 'host' | 'isStandIn'>) =>
-      previous.some((scheduled) => scheduled.host === run.host && scheduled.isStandIn === run.isStandIn);
+    const known = earlier.filter((scheduled) => isInInterval(scheduled) && !isUnknown(scheduled));
+
+    // A stand-in can start or hand back at the moment when another node takes a snapshot. Each such extra snapshot
+    // needs a cause of its own, and does not count afterward.
     const isHandover = (scheduled: Scheduled) =>
       (isStandIn || scheduled.isStandIn) &&
       scheduled.host !== host &&
       // A leader's daemon that is back also retries the upload that had failed before it stopped.
-      (!isStandIn || scheduled.storedMs > Date.now() - STEP_MS) &&
-      !(didBefore({ host, isStandIn }) && didBefore(scheduled));
-    const others = earlier.filter(
-      (scheduled) => isInInterval(scheduled) && !isUnknown(scheduled) && !isHandover(scheduled),
-    );
+      (!isStandIn || scheduled.storedMs > Date.now() - STEP_MS);
+    const doubled = this.#hasChangedSince(this.#doubledMs.get(objects) ?? 0)
+      ? known.find(isHandover)
+      : undefined;
+    const others = known.filter((scheduled) => scheduled !== doubled);
+    if (doubled) {
+      this.#doubledMs.set(objects, Date.now());
+      this.#taken.set(
+        objects,
+        this.#taken.get(objects)!.filter((scheduled) => scheduled !== doubled),
+      );
+    }
     // If the interval was shorter before a reload, all snapshots from then count as one.
     const shorter = others.filter((scheduled) => scheduled.everyMs < everyMs);
     const count = others.length - shorter.length + Math.min(1, shorter.length);
@@ -82,5 +91,22 @@ export class Schedule {
     if (count <= Number(isReplacement)) return;
     const text = `${others.length + 1} scheduled snapshots in the interval from ${hoursAt(beganMs)}`;
     this.#cluster.violate(`${host.subjectOf(destination)}: ${text}`);
+  }
+
+  /** Whether a daemon has started or stopped, the leader has changed, or an outage has begun or ended. */
+  #hasChangedSince(sinceMs: number): boolean {
+    const { hosts, leader, settings } = this.#cluster;
+    const nowMs = Date.now();
+    const subjects = [
+      ...settings.buckets.map(({ name }) => name),
+      ...hosts.flatMap(({ hostIndex }) => [`vault${hostIndex}`, `route${hostIndex}`]),
+    ];
+    const faults = this.#cluster.timedFaultsWithin(nowMs - sinceMs, ...subjects);
+    const changesMs = [
+      leader.sinceMs,
+      ...hosts.flatMap(({ startedMs, stoppedMs }) => [startedMs, stoppedMs]),
+      ...faults.flatMap(({ fromMs, toMs }) => [fromMs, toMs]),
+    ];
+    return changesMs.some((ms) => ms > sinceMs && ms <= nowMs);
   }
 }

@@ -58,6 +58,10 @@ export class StandIns {
     return stoodInMs > 0 && (this.#leaderInBucketMs <= stoodInMs || this.#leaderInBucketMs > Date.now() - ms);
   }
 
+  get hasAnyStoodIn(): boolean {
+    return this.#stoodInMs.size > 0;
+  }
+
   /** Whether no leader has stored anything since well before the latest snapshot of a stand-in. */
   get isCertainlyActive(): boolean {
     return this.#leaderAnywhereMs < this.#latestMs - 2 * this.#cluster.intervalMs(DAY_MS);

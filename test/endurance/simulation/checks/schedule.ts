@@ -1,6 +1,6 @@
 // Each destination gets at most one scheduled snapshot per interval.
 
-import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';
@@ -70,12 +70,14 @@ export class Schedule {
       scheduled.host !== host &&
       // A leader's daemon that is back also retries the upload that had failed before it stopped.
       (!isStandIn || scheduled.storedMs > Date.now() - STEP_MS);
-    const doubled = this.#hasChangedSince(this.#doubledMs.get(objects) ?? 0)
-      ? known.find(isHandover)
-      : undefined;
+    const doubledMs = this.#doubledMs.get(objects) ?? 0;
+    const hasCause = this.#hasChangedSince(doubledMs);
+    // When Vault sends snapshots again, the retries of all three nodes can succeed at once.
+    const isSameMoment = Date.now() - doubledMs < MINUTE_MS;
+    const doubled = hasCause || isSameMoment ? known.find(isHandover) : undefined;
     const others = known.filter((scheduled) => scheduled !== doubled);
     if (doubled) {
-      this.#doubledMs.set(objects, Date.now());
+      if (hasCause) this.#doubledMs.set(objects, Date.now());
       this.#taken.set(
         objects,
         this.#taken.get(objects)!.filter((scheduled) => scheduled !== doubled),

@@ -8,8 +8,7 @@ import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import type { Destination } from '../../../src/core/cluster/cluster.ts';
 import type { Job, Task } from '../../../src/core/cluster/jobs/job.ts';
 import { snapshotJob } from '../../../src/core/cluster/jobs/snapshot-job.ts';
-import { type ClusterState, toFailure } from '../../../src/core/cluster/state/cluster-state.ts';
-import { SnapshotError } from '../../../src/errors.ts';
+import { SnapshotError, toFault } from '../../../src/errors.ts';
 import type { Alert } from '../../../src/monitoring/alerts/message.ts';
 import { Notifier, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
 import { renderMetrics } from '../../../src/monitoring/metrics.ts';
@@ -20,6 +19,7 @@ import { MemoryStorage } from '../../support/fakes/memory-storage.ts';
 import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
 import {
   addSnapshot,
+  type ClusterFixture,
   createClusterFixture,
   destinationOf,
   snapshotNamesIn,
@@ -215,13 +215,16 @@ describe("while the leader's daemon is stopped, a standby", () => {
   });
 
   it('leaves the alias alone, and sends no alert about it, even after it was killed during a snapshot', async () => {
-    const { start, advanceTo, bucket, alerts, clock } = await createAbandonedCluster();
+    const { start, advanceTo, bucket, alerts } = await createAbandonedCluster();
     const changes = { alias: 'latest.snap' };
     const { loop, stop } = await start('b', { changes });
     await advanceTo('14:05');
     await stop();
     // After a kill, loading the state file adds this failure.
-    const alias_failure = toFailure(new SnapshotError('failed', 'might be outdated'), clock.now());
+    const alias_failure = {
+      ...toFault(new SnapshotError('failed', 'might be outdated')),
+      since: loop.state.at,
+    };
     const destinations = loop.state.destinations.map((destination) => ({ ...destination, alias_failure }));
     await start('b', { changes, state: { ...loop.state, destinations } });
     await advanceTo('15:20');
@@ -234,8 +237,11 @@ describe("while the leader's daemon is stopped, a standby", () => {
     const { start, advanceTo, bucket } = await createAbandonedCluster();
     const { loop } = await start('b');
     await advanceTo('14:05');
-    const metricsOf = (state: ClusterState) => renderMetrics([state], new Date(state.at));
-    const key_failure = toFailure(new SnapshotError('secret_unavailable', 'no key'), new Date(loop.state.at));
+    const metricsOf = (state: ClusterFixture['state']) => renderMetrics([state], new Date(state.at));
+    const key_failure = {
+      ...toFault(new SnapshotError('secret_unavailable', 'no key')),
+      since: loop.state.at,
+    };
     expect(metricsOf({ ...loop.state, key_failure })).toContain('standing_in{cluster="prod"} 0');
 
     denyUploads(bucket, 'snap');
@@ -412,7 +418,7 @@ interface NodeOptions {
   readonly changes?: Partial<Destination>;
   readonly others?: readonly Destination[];
   /** The state that an earlier process has saved. */
-  readonly state?: ClusterState;
+  readonly state?: ClusterFixture['state'];
   readonly hasSlowRuns?: boolean;
   /** Replaces the work of a slow run. */
   readonly run?: Job['run'];

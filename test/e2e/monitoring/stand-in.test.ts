@@ -74,7 +74,7 @@ describe("while the leader's daemon is stopped, a standby", () => {
         level: 'attention',
         message: "the leader's daemon stores no snapshots, so b stands in",
         fix: expect.stringMatching(
-          /on the leader \(https:\/\/10\.0\.0\.1:8200\).*snapshot --cluster prod" there$/,
+          /on the leader \(https:\/\/10\.0\.0\.1:8200\).*"frequency".*snapshot --cluster prod" there$/,
         ),
       },
     ]);

@@ -8,9 +8,10 @@ import { removeVault, startEmptyVault } from '../../support/servers/vault/vault.
 import { FOLDER, type History, TARGET } from './history.ts';
 import { judge, type Request, type Served, toServed } from './judge.ts';
 import { countBack, Model } from './model.ts';
+import { Operator } from './operator.ts';
 import { RealCluster } from './real-cluster.ts';
 
-/** The longest way is a folder, one of its choices, a snapshot despite a gap, and an overwritten secret in it. */
+/** The longest way is a folder, one of its choices, a snapshot despite a gap, and its overwritten secrets. */
 const MAX_COMMANDS = 4;
 
 /** A command's exit code, and the values that Vault newly serves after it, by the name of the secret. */
@@ -45,7 +46,8 @@ export async function checkHistory(servers: VaultCluster, history: History): Pro
       expect(runs.length, `commands before: ${args.join(' ')}`).toBeLessThan(MAX_COMMANDS);
       const { run, printed } = await checkCommand(model, cluster, args, runs.length > 0);
       runs.push(run);
-      args = countBack(printed.toReversed(), history.choice ?? 0);
+      const next = countBack(printed.toReversed(), history.choice ?? 0);
+      args = next && isInTerminal(next) ? [...next, '--yes'] : next;
     }
     return runs;
   } finally {
@@ -56,9 +58,11 @@ export async function checkHistory(servers: VaultCluster, history: History): Pro
 
 function firstCommand(model: Model, cluster: RealCluster): readonly string[] {
   const { history, mount, moments } = model;
+  const hasDialog = history.dialog !== undefined && history.before === undefined;
+  const overwrite = history.overwrite === undefined ? [] : [`--${history.overwrite ? '' : 'no-'}overwrite`];
   const command = {
-    secret: ['recover', `${mount}${TARGET}`, '--yes'],
-    folder: ['recover', `${mount}${FOLDER}`, '--yes'],
+    secret: ['recover', `${mount}${TARGET}`, ...(hasDialog ? [] : ['--yes'])],
+    folder: ['recover', `${mount}${FOLDER}`, ...(hasDialog ? [] : ['--yes', ...overwrite])],
     engine: ['recover', mount, '--yes', '--confirm', cluster.name],
     restore: ['restore', '--confirm', cluster.name],
     bootstrap: ['bootstrap'],
@@ -68,23 +72,31 @@ function firstCommand(model: Model, cluster: RealCluster): readonly string[] {
   return [...command, ...cluster.flagsFor(model.recoveryHost), ...before];
 }
 
+function isInTerminal(args: readonly string[]): boolean {
+  return args[0] === 'recover' && !args.includes('--yes');
+}
+
 async function checkCommand(model: Model, cluster: RealCluster, args: readonly string[], isPrinted: boolean) {
-  const request = { ...parseCommand(model, args), isPrinted };
-  const output = await cluster.call(model.recoveryHost, args);
+  const { dialog, goal } = model.history;
+  const operator = isInTerminal(args) ? new Operator(dialog!, goal === 'folder' ? FOLDER : undefined) : undefined;
+  const output = await cluster.call(model.recoveryHost, args, operator && ((screen) => operator.answer(screen)));
+  const answers = operator && { named: operator.named, overwrite: operator.overwrite };
+  const request = { ...parseCommand(model, args), ...answers, isPrinted };
   const served = await cluster.readServed();
   const printed = listPrintedCommands(output);
   const violations = judge(model, request, {
     code: output.code,
     served,
-    mentionedPaths: output.problems.flatMap(({ subject }) => subject ?? []),
+    listedPaths: output.rows.map(({ path }) => String(path)),
     hasPrintedCommand: printed.length > 0,
+    pointsToVersions: output.problems.some(({ fix }) => /recover \S+ --versions/.test(fix)),
   });
   const moment = (request.moment ?? request.snapshot)?.index;
   const context = `${args.join(' ')}\n${JSON.stringify({ moment, output, served })}\n`;
   expect(violations, `${context}${violations.join('\n')}\n`).toEqual([]);
 
   const written = listWritten(toServed(model.engines)[model.mount], served[model.mount]);
-  if (args[0] === 'recover' && !isDeepStrictEqual(served, toServed(model.engines))) {
+  if (args[0] === 'recover' && !operator && !isDeepStrictEqual(served, toServed(model.engines))) {
     const secondOutput = JSON.stringify(await cluster.call(model.recoveryHost, args));
     expect(await cluster.readServed(), `${context}after a second run: ${secondOutput}`).toEqual(served);
   }
@@ -99,6 +111,7 @@ function parseCommand(model: Model, args: readonly string[]): Omit<Request, 'isP
   return {
     goal: name === '' || name === FOLDER ? model.history.goal : 'secret',
     name,
+    overwrite: args.includes('--no-overwrite') ? false : args.includes('--overwrite') || undefined,
     moment: model.moments.findLast(({ startMs }) => startMs < beforeMs),
     snapshot: model.snapshots.find((snapshot) => snapshot.name === readFlag('--snapshot')),
   };
@@ -107,7 +120,7 @@ function parseCommand(model: Model, args: readonly string[]): Omit<Request, 'isP
 /** Returns the arguments of each command that the output offers for a time or a snapshot. */
 function listPrintedCommands({ problems }: RecoveryOutput): readonly (readonly string[])[] {
   return problems.flatMap(({ fix }) => {
-    const [, command] = /run: vault-snapshotd (.+ --(?:before|snapshot) \S+)$/.exec(fix) ?? [];
+    const [, command] = /run:? "?vault-snapshotd ([^"]+ --(?:before|snapshot) [^\s"]+)"?$/.exec(fix) ?? [];
     return command ? [command.split(' ')] : [];
   });
 }
@@ -123,7 +136,8 @@ function listWritten(before: Served[string] = {}, after: Served[string] = {}): R
 async function recordWrites(model: Model, written: Run['written'], served: Served): Promise<void> {
   for (const [name, value] of Object.entries(written)) {
     const current = model.engine!.secrets.get(name)?.at(-1);
-    if (current?.number === served[model.mount]![name]!.number) current.deletedAt = undefined;
+    const isUndeleted = current?.value === value && current.number === served[model.mount]![name]!.number;
+    if (isUndeleted) current.deletedAt = undefined;
     else model.addVersion(name, value);
   }
   await model.addMoment();

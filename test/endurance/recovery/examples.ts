@@ -33,10 +33,18 @@ const retireThird: readonly Step[] = [
   snapshot,
 ];
 
+const writeSibling: Step = { ...write, name: SIBLING };
+const writeThird: Step = { ...write, name: THIRD };
+const fillFolder: readonly Step[] = [write, writeSibling, writeThird, snapshot];
+/** Two secrets are overwritten by mistake. After the next snapshot, the third is rotated. */
+const overwriteTwo: readonly Step[] = [...fillFolder, write, writeSibling, snapshot, writeThird];
+
 const refused: Run = { code: 5, written: {} };
 const nothingToWrite: Run = { code: 0, written: {} };
 const notFound: Run = { code: 1, written: {} };
 const recovered = (value: number): Run => ({ code: 0, written: { [TARGET]: value } });
+const twoRecovered: Run = { code: 0, written: { [TARGET]: 1, [SIBLING]: 2 } };
+const allRecovered: Run = { code: 0, written: { [TARGET]: 1, [SIBLING]: 2, [THIRD]: 3 } };
 
 export const EXAMPLES: Readonly<Record<string, Example>> = {
   'finds a destroyed version in an earlier snapshot': {
@@ -147,5 +155,69 @@ export const EXAMPLES: Readonly<Record<string, Example>> = {
   'offers a choice that works for a secret that was destroyed and written again': {
     steps: [write, snapshot, destroy, snapshot, write],
     runs: [refused, recovered(1)],
+  },
+  'replaces the values that the chosen entry names, and only lists a rotated one': {
+    goal: 'folder',
+    dialog: { entry: 1, replaces: true },
+    steps: overwriteTwo,
+    runs: [twoRecovered, { code: 0, written: { [THIRD]: 3 } }],
+  },
+  'replaces the values of an entry in KV version 1, after a declined plan': {
+    kvVersion: 1,
+    goal: 'folder',
+    dialog: { entry: 1, slips: true, replaces: true },
+    steps: overwriteTwo,
+    runs: [twoRecovered, { code: 0, written: { [THIRD]: 3 } }],
+  },
+  'succeeds if the operator declines to replace the values of an entry': {
+    goal: 'folder',
+    dialog: { entry: 1, replaces: false },
+    steps: overwriteTwo,
+    runs: [nothingToWrite, allRecovered],
+  },
+  'fails for an overwritten folder with --yes alone, and prints one command for all of it': {
+    goal: 'folder',
+    before: 4,
+    steps: overwriteTwo,
+    runs: [refused, allRecovered],
+  },
+  'succeeds for an overwritten folder with --no-overwrite': {
+    goal: 'folder',
+    before: 4,
+    overwrite: false,
+    steps: overwriteTwo,
+    runs: [nothingToWrite, allRecovered],
+  },
+  'has separate entries for deletions that no single time undoes': {
+    goal: 'folder',
+    dialog: { entry: 0, replaces: true },
+    steps: [
+      write,
+      writeThird,
+      snapshot,
+      { ...softDelete, name: THIRD },
+      writeSibling,
+      softDelete,
+      { ...softDelete, name: SIBLING },
+    ],
+    runs: [{ code: 0, written: { [TARGET]: 1, [SIBLING]: 3 } }],
+  },
+  'has separate entries for a folder that was overwritten twice': {
+    goal: 'folder',
+    dialog: { entry: 0, replaces: true },
+    steps: [write, writeSibling, snapshot, write, writeSibling, write, writeSibling],
+    runs: [{ code: 0, written: { [TARGET]: 3, [SIBLING]: 4 } }],
+  },
+  'counts a secret that was created again as part of the entry for its purge': {
+    goal: 'folder',
+    dialog: { entry: 0, replaces: true },
+    steps: [...fillFolder, purge, { ...purge, name: SIBLING }, { ...purge, name: THIRD }, write],
+    runs: [allRecovered],
+  },
+  'undoes the entry for an overwrite although the secret was deleted since': {
+    goal: 'folder',
+    dialog: { entry: 1, replaces: true },
+    steps: [...fillFolder, write, writeSibling, softDelete],
+    runs: [twoRecovered],
   },
 };

@@ -1,6 +1,7 @@
 // This folder tests recoveries against a model, on real servers. history.ts generates what happens, model.ts
-// keeps track of it, and real-cluster.ts does it. check-history.ts runs the recovery, and judge.ts compares its
-// result with what Vault served at each moment, which it gets from path-history.ts.
+// keeps track of it, and real-cluster.ts does it. check-history.ts runs the recovery, operator.ts answers its
+// questions, and judge.ts compares its result with what Vault served at each moment, which it gets from
+// path-history.ts.
 
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -66,9 +67,10 @@ describe('a recovery', () => {
   });
 });
 
-function describeResult({ threeNodes, goal }: History, runs: readonly Run[]): string {
+function describeResult({ threeNodes, goal, dialog, before }: History, runs: readonly Run[]): string {
   const hasWritten = runs.some(({ written }) => Object.keys(written).length > 0);
   const success = hasWritten ? 'recovered' : 'no value to write';
   const result = runs.at(-1)!.code === 0 ? success : 'failed';
-  return `${threeNodes ? '3 nodes' : '1 node'}, ${goal}: ${result}${runs.length > 1 ? ', after a printed command' : ''}`;
+  const hasDialog = dialog && before === undefined && (goal === 'secret' || goal === 'folder');
+  return `${threeNodes ? '3 nodes' : '1 node'}, ${goal}${hasDialog ? ' in a terminal' : ''}: ${result}${runs.length > 1 ? ', after a printed command' : ''}`;
 }

@@ -48,6 +48,15 @@ export interface FaultStep {
 
 export type Goal = 'secret' | 'folder' | 'engine' | 'restore' | 'bootstrap';
 
+/** What the operator does in a terminal. */
+export interface Dialog {
+  /** The index of the entry to choose from the list of changes. It wraps around. */
+  readonly entry: number;
+  /** Whether they first choose another entry, and decline its plan. */
+  readonly slips?: boolean;
+  readonly replaces: boolean;
+}
+
 export interface History {
   readonly kvVersion: 1 | 2;
   readonly destinationCount: 1 | 2;
@@ -57,6 +66,10 @@ export interface History {
   readonly before?: number | undefined;
   /** If a command prints several others, this says which one is run. It wraps around. */
   readonly choice?: number;
+  /** Adds `--overwrite` or `--no-overwrite` to the script that recovers a folder. */
+  readonly overwrite?: boolean | undefined;
+  /** With this, a secret or a folder without `before` is recovered in a terminal. */
+  readonly dialog?: Dialog | undefined;
   /** With this, the cluster has three nodes with their own disks, and the recovery runs on this one. */
   readonly threeNodes?: 'leader' | 'former leader' | 'standby' | undefined;
 }
@@ -137,13 +150,27 @@ const secretLoss = weighted<Steps>(
   [1, []],
 );
 
+const writeOf = (secretName: string) => fc.constant<Step>({ kind: 'write', name: secretName });
+const someOfFolder = fc.shuffledSubarray([TARGET, SIBLING, THIRD], { minLength: 1 });
+const forSomeOfFolder = (toSteps: (secretName: string) => fc.Arbitrary<Step | Steps>) =>
+  someOfFolder.chain((names) => sequence(...names.map(toSteps)));
+
+const folderAccident = weighted<Steps>(
+  [3, forSomeOfFolder(writeOf)],
+  [2, forSomeOfFolder(deletionOf)],
+  // A client creates some of the deleted secrets again.
+  [2, sequence(forSomeOfFolder(deletionOf), forSomeOfFolder(writeOf))],
+);
+
 /** The accident that makes the operator start each kind of recovery. A secret or folder needs an engine. */
 const LOSSES: Readonly<Record<Goal, fc.Arbitrary<Steps>>> = {
   secret: sequence(secretLoss, fc.constant({ kind: 'enable' })),
   folder: sequence(
     weighted<Steps>(
-      [5, sequence(deletionOf(TARGET), deletionOf(SIBLING), sometimes(2, deletionOf(THIRD)))],
-      [2, secretLoss],
+      [3, sequence(deletionOf(TARGET), deletionOf(SIBLING), sometimes(2, deletionOf(THIRD)))],
+      [1, secretLoss],
+      [3, folderAccident],
+      [4, sequence(folderAccident, folderAccident, sometimes(3, folderAccident))],
     ),
     fc.constant({ kind: 'enable' }),
   ),
@@ -177,6 +204,11 @@ function historiesFor(goal: Goal, nodeCount: 1 | 3): fc.Arbitrary<History> {
       [1, fc.nat(20)],
     ),
     choice: fc.nat(3),
+    overwrite: weighted<boolean | undefined>([2, undefined], [1, true], [1, false]),
+    dialog: weighted<Dialog | undefined>(
+      [goal === 'folder' ? 1 : 3, undefined],
+      [3, fc.record({ entry: back, slips: fc.boolean(), replaces: weighted([3, true], [1, false]) })],
+    ),
     threeNodes:
       nodeCount === 3
         ? weighted<History['threeNodes']>([4, 'leader'], [2, 'former leader'], [1, 'standby'])
@@ -187,7 +219,7 @@ function historiesFor(goal: Goal, nodeCount: 1 | 3): fc.Arbitrary<History> {
 export function historiesOn(nodeCount: 1 | 3): fc.Arbitrary<History> {
   return weighted<History>(
     [20, historiesFor('secret', nodeCount)],
-    [18, historiesFor('folder', nodeCount)],
+    [26, historiesFor('folder', nodeCount)],
     [7, historiesFor('engine', nodeCount)],
     [4, historiesFor('restore', nodeCount)],
     // A server that is bootstrapped from three running nodes would forward its requests to them.

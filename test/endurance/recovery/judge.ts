@@ -2,7 +2,10 @@
 //
 // - Whatever a command writes is what Vault served at the named moment, or for a lost secret or engine, last.
 // - With exit code 0, all of that is back. Nothing else ever changes.
-// - A folder replaces no value, and buries no newer deleted version.
+// - Going back to before an entry in the list of changes undoes all that the entry names.
+// - A folder only replaces a value, or buries a newer deleted version, if the choice covers that secret and the
+//   operator has agreed. An entry covers the secrets that it names, and a time or a snapshot covers all.
+// - The exit code is 5 if a covered secret still differs, unless the operator has declined to replace its value.
 // - Without a time, a folder or a secret that Vault serves only gets a list of choices.
 // - A command can only fail for a reason that the model knows.
 //
@@ -38,6 +41,10 @@ export interface Request {
   /** The moment in `--before`. */
   readonly moment?: Moment | undefined;
   readonly snapshot?: ModelSnapshot | undefined;
+  /** The secrets of the entry that the operator has chosen in a terminal. */
+  readonly named?: readonly string[] | undefined;
+  /** Whether to replace values in a folder. It is undefined without a flag or an answer. */
+  readonly overwrite?: boolean | undefined;
   /** Whether an earlier command has printed this one. */
   readonly isPrinted: boolean;
 }
@@ -46,9 +53,11 @@ export interface Observation {
   readonly code: number;
   /** What Vault serves after the command. The model still has the state before it. */
   readonly served: Served;
-  /** The paths for which the command has printed a note or a problem. */
-  readonly mentionedPaths: readonly string[];
+  /** The paths in the command's table. */
+  readonly listedPaths: readonly string[];
   readonly hasPrintedCommand: boolean;
+  /** Whether a fix has the command that lists the other versions of a secret. */
+  readonly pointsToVersions: boolean;
 }
 
 /** What a secret should get back. Undefined means that Vault served nothing then. */
@@ -68,7 +77,8 @@ export function judge(model: Model, request: Request, observation: Observation):
   const { readings, isAmbiguous } = PathHistory.listReadings(model);
   const isPrintedSnapshot = request.isPrinted && request.snapshot !== undefined;
   const canFail = !isPrintedSnapshot && (isAmbiguous || hasObstacle(model));
-  const judgeReading = needsChoice(model, request) ? judgeChoices : judgeRecovery;
+  const judgeScript = needsChoice(model, request) ? judgeChoices : judgeRecovery;
+  const judgeReading = request.named ? judgeEntry : judgeScript;
   const verdicts = readings.map((path) => judgeReading(model, path, request, observation, canFail));
   return verdicts.find((violations) => violations.length === 0) ?? verdicts[0]!;
 }
@@ -147,6 +157,30 @@ function judgeChoices(
   });
 }
 
+/**
+ * The terminal does not show which time an entry stands for. So the result must be right for a single moment, at
+ * which each named secret had a value that it then lost.
+ */
+function judgeEntry(
+  model: Model,
+  path: PathHistory,
+  request: Request,
+  observation: Observation,
+  canFail: boolean,
+): readonly string[] {
+  const precedesLoss = (moment: Moment, name: string) => {
+    const { traced } = findTarget(model, path, { ...request, moment }, name);
+    // The list leaves out the snapshots that are out of reach.
+    const traces = path.listTracesAfter(moment).slice(0, canFail ? undefined : 1);
+    return traced && traces.some((trace) => path.servedAt(trace, name)?.value !== traced.value);
+  };
+  const isExcused = canFail && observation.code !== 0;
+  const verdicts = model.moments
+    .filter((moment) => isExcused || request.named!.every((name) => precedesLoss(moment, name)))
+    .map((moment) => judgeRecovery(model, path, { ...request, moment }, observation, canFail));
+  return verdicts.sort((a, b) => a.length - b.length)[0] ?? ['no single time undoes all that the entry names'];
+}
+
 function judgeRecovery(
   model: Model,
   path: PathHistory,
@@ -154,7 +188,7 @@ function judgeRecovery(
   observation: Observation,
   canFail: boolean,
 ): readonly string[] {
-  const { code, served, hasPrintedCommand } = observation;
+  const { code, served, hasPrintedCommand, pointsToVersions } = observation;
   const targets = listNames(request).map((name) => findTarget(model, path, request, name));
   const omitTargets = (state: Served): Served => {
     const others = Object.entries(state[model.mount] ?? {}).filter(
@@ -168,45 +202,74 @@ function judgeRecovery(
 
   const hasNoSnapshot = request.goal === 'folder' && engineMoment === undefined;
   const hasNothing = request.goal === 'engine' ? !hadEngine : targets.every(({ traced }) => !traced);
-  const isBlocked = ({ name, traced }: Target) =>
-    traced !== undefined && (path.isLost(name, traced) || wouldBury(model, request, name, traced));
+  const isBlocked = (target: Target) => hasReasonToDiffer(model, path, request, target);
   const hasReason =
     canFail || targets.some(isBlocked) || (!request.isPrinted && (hasNothing || hasNoSnapshot));
+  // In a folder, a secret that cannot come back is no excuse for the others.
+  const isFolderPlanned = request.goal === 'folder' && !canFail && !hasNoSnapshot && !hasNothing;
+  const isDue = (target: Target) => code === 0 || (isFolderPlanned && !isBlocked(target));
+  const hasNextStep = hasPrintedCommand || (request.goal === 'folder' && pointsToVersions);
   return [
-    ...targets.flatMap((target) => judgeSecret(model, request, target, observation)),
+    ...targets.flatMap((target) => judgeSecret(model, request, target, observation, isDue(target))),
     ...listViolations({
+      'failed with another exit code than 5': isFolderPlanned && code !== 0 && code !== EXIT_REFUSED,
       'changed something else': !isDeepStrictEqual(omitTargets(served), omitTargets(toServed(model.engines))),
       'enabled an engine that did not exist then': isEngineBack && !hadEngine,
       'succeeded without the engine': request.goal === 'engine' && code === 0 && !isEngineBack,
       'failed without a reason': code !== 0 && !hasReason,
-      'refused without a command that continues': code === EXIT_REFUSED && !hasPrintedCommand,
+      'refused without a command that continues': code === EXIT_REFUSED && !hasNextStep,
     }),
   ];
 }
 
+/** Whether this secret is a reason for the command to fail. */
+function hasReasonToDiffer(model: Model, path: PathHistory, request: Request, target: Target): boolean {
+  const { name, traced } = target;
+  if (!traced) return false;
+  const { goal, named, overwrite } = request;
+  const live = liveVersion(model, name);
+  if (goal === 'folder' && isServed(live)) {
+    if (live.value === traced.value || !isCovered(request, name) || overwrite === false) return false;
+    const isUnansweredScript = overwrite === undefined && !named;
+    return isUnansweredScript || path.isLost(name, traced);
+  }
+  const isHeldBack = wouldBury(model, request, name, traced) && isCovered(request, name) && !overwrite;
+  return isHeldBack || path.isLost(name, traced);
+}
+
+function isCovered({ named }: Request, name: string): boolean {
+  return named?.includes(name) ?? true;
+}
+
+/** With `isDue`, the secret has to be back, unless the operator has chosen otherwise. */
 function judgeSecret(
   model: Model,
   request: Request,
   { name, traced, actual }: Target,
-  { code, served, mentionedPaths }: Observation,
+  { served, listedPaths }: Observation,
+  isDue: boolean,
 ): readonly string[] {
   const before = toServed(model.engines)[model.mount]?.[name];
   const after = served[model.mount]?.[name];
   const isChanged = !isDeepStrictEqual(before, after);
   const rightVersion = [traced, actual].find((version) => version && version.value === after?.value);
-  const isKept = request.goal === 'folder' && isServed(liveVersion(model, name));
-  const canStayAway = request.goal !== 'secret' && !(traced && actual);
-  const isSettled = code !== 0 || rightVersion !== undefined || canStayAway;
+  const hasValue = request.goal === 'folder' && isServed(liveVersion(model, name));
+  const canReplace = isCovered(request, name) && request.overwrite === true;
+  const isKept = isCovered(request, name)
+    ? hasValue && request.overwrite === false
+    : hasValue || (traced !== undefined && wouldBury(model, request, name, traced));
+  const canStayAway = request.goal !== 'secret' && !request.named?.includes(name) && !(traced && actual);
+  const isSettled = !isDue || rightVersion !== undefined || canStayAway;
   const right = [traced, actual].map((version) => version?.value ?? 'nothing').join(' or ');
   return listViolations({
     [`${name}: wrote something else than ${right}`]: isChanged && !rightVersion,
     [`${name}: wrote the value that it already had`]: isChanged && before?.value === after?.value,
-    [`${name}: replaced a value in a folder`]: isChanged && isKept,
+    [`${name}: replaced a value in a folder`]: isChanged && hasValue && !canReplace,
     [`${name}: buried a newer deleted version`]:
-      isChanged && rightVersion !== undefined && wouldBury(model, request, name, rightVersion),
-    [`${name}: succeeded without ${right}`]: !isSettled && !isKept,
+      isChanged && !canReplace && rightVersion !== undefined && wouldBury(model, request, name, rightVersion),
+    [`${name}: did not get back ${right}`]: !isSettled && !isKept,
     [`${name}: is overwritten, but not listed`]:
-      !isSettled && isKept && !mentionedPaths.includes(`${model.mount}${name}`),
+      !isSettled && isKept && !listedPaths.includes(`${model.mount}${name}`),
   });
 }
 

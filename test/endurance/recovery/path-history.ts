@@ -60,6 +60,11 @@ export class PathHistory {
     return this.#traces.flatMap((trace) => this.versionsAt(trace, name)).at(-1);
   }
 
+  /** Returns the moments after this one that have left a trace. */
+  listTracesAfter({ index }: Moment): readonly Moment[] {
+    return this.#traces.filter((trace) => trace.index > index);
+  }
+
   /** Returns the last moment with the engine that has left a trace. */
   findLastWithEngine(): Moment | undefined {
     return this.#traces.findLast((trace) => this.engineAt(trace));

@@ -64,12 +64,25 @@ export class RealCluster implements Actions {
     return ['--json', '--config', this.#pathOf(host, 'recovery.json')];
   }
 
-  /** Unlike `RecoveryFixture.call`, this does not look for leftover processes, which is expensive. */
-  async call(host: number, argv: readonly string[]): Promise<RecoveryOutput> {
+  /**
+   * Unlike `RecoveryFixture.call`, this does not look for leftover processes, which is expensive. With `answer`, the
+   * command has a terminal.
+   */
+  async call(
+    host: number,
+    argv: readonly string[],
+    answer?: (screen: string) => string,
+  ): Promise<RecoveryOutput> {
     const env = { VAULT_TOKEN: this.#node.adminToken };
     const logger = this.#pathOf(host, 'logger');
-    const fakeHost = new FakeHost({ argv, env, homeDirectory: this.#pathOf(host), logger });
-    const code = await run({ ...fakeHost, hostname: `vault-${host}` });
+    const isStdinTerminal = answer !== undefined;
+    const fakeHost = new FakeHost({ argv, env, homeDirectory: this.#pathOf(host), logger, isStdinTerminal });
+    const readLine = async () => {
+      const line = answer?.(fakeHost.stderr);
+      fakeHost.err(`${line}\n`);
+      return line;
+    };
+    const code = await run({ ...fakeHost, hostname: `vault-${host}`, readLine });
     return { rows: [], problems: [], ...JSON.parse(fakeHost.stdout || '{}'), code, stderr: fakeHost.stderr };
   }
 

@@ -56,6 +56,7 @@ export interface Flags {
   readonly to?: string;
   readonly versions?: boolean;
   readonly wait?: boolean;
+  readonly overwrite?: boolean;
   readonly scheduled?: boolean;
   readonly withoutKms?: boolean;
   readonly yes?: boolean;

@@ -1,15 +1,41 @@
 import { SnapshotError } from '../../errors.ts';
+import type { PathChange } from '../../recovery/secrets/search/changes.ts';
 import type { ChooseChange } from '../../recovery/secrets/search/plan.ts';
 import type { CommandContext } from '../context.ts';
 import { askOperator } from '../prompts.ts';
-import { printNotice } from '../render/print.ts';
+import { printNotice, printPlan } from '../render/print.ts';
+import { exitCodeOf, type Result } from '../result.ts';
 
-const MAX_ATTEMPTS = 3;
+/** The end of the input looks like an empty answer, so those cannot go on forever. */
+const MAX_EMPTY_ANSWERS = 3;
 
-/** Returns a function that lists the changes of a path on the terminal, and asks the operator for one. */
-export function createChangePrompt(context: CommandContext): ChooseChange {
-  const { host } = context;
-  return async (path, changes, mightHaveOlder) => {
+/** How a plan has ended. With `values kept`, it only had values to replace, and the operator has declined that. */
+export type PlanOutcome =
+  | { readonly kind: 'finished' | 'nothing to write' | 'values kept'; readonly result: Result }
+  | { readonly kind: 'declined'; readonly result?: undefined };
+
+/**
+ * Lists the changes of a path on the terminal, and asks the operator for one. A slip must not end the command,
+ * because the key holders would have to type their keys again.
+ */
+export class ChangeDialog {
+  readonly #context: CommandContext;
+  /** The times that were chosen for the current plan. */
+  #choices: number[] = [];
+  #previous: { readonly choices: string; readonly outcome: PlanOutcome } | undefined;
+  #hasQuit = false;
+
+  constructor(context: CommandContext) {
+    this.#context = context;
+  }
+
+  /** If the operator has quit after a plan that left nothing for them to confirm, this is its result. */
+  get resultAfterQuit(): Result | undefined {
+    return this.#hasQuit ? this.#previous?.outcome.result : undefined;
+  }
+
+  readonly choose: ChooseChange = async (path, changes, mightHaveOlder) => {
+    const { host } = this.#context;
     host.err('\n');
     printNotice(`Changes of ${path}, latest first:`, host);
     for (const [index, { what, when }] of changes.entries()) {
@@ -18,18 +44,39 @@ export function createChangePrompt(context: CommandContext): ChooseChange {
     }
     if (!mightHaveOlder) printNotice('The snapshots have no older changes.', host);
 
+    const choice = await this.#ask(changes, mightHaveOlder);
+    if (choice !== 'older') this.#choices.push(choice.before.getTime());
+    return choice;
+  };
+
+  /** Decides whether the operator chooses again after this plan. */
+  returnsToList(outcome: PlanOutcome): boolean {
+    const choices = this.#choices.splice(0).join();
+    if (choices === '' || outcome.kind === 'finished') return false;
+    if (outcome.kind === 'nothing to write') {
+      // A failure has its own next step, and choosing the same again shows that it was no slip.
+      if (exitCodeOf(outcome.result) !== 0 || choices === this.#previous?.choices) return false;
+      printPlan(outcome.result, this.#context.host);
+    }
+    this.#previous = { choices, outcome };
+    return true;
+  }
+
+  async #ask(changes: readonly PathChange[], mightHaveOlder: boolean): Promise<PathChange | 'older'> {
     const numbers = changes.length > 1 ? `1-${changes.length}` : '1';
     const question = `Go back to before which change? [${numbers}${mightHaveOlder ? ', o for older ones' : ''}, q to quit] `;
-    // A typo must not end the command, because the key holders would have to type their keys again.
-    for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-      const answer = await askOperator(`\n${question}`, 'add --before TIME', context);
+    let emptyCount = 0;
+    while (emptyCount < MAX_EMPTY_ANSWERS) {
+      const answer = await askOperator(`\n${question}`, 'add --before TIME', this.#context);
       if (mightHaveOlder && /^o(lder)?$/i.test(answer)) return 'older';
       if (/^(q|quit|n|no)$/i.test(answer)) break;
       const change = /^\d+$/.test(answer) ? changes[Number(answer) - 1] : undefined;
-      if (change) return change.before;
+      if (change) return change;
+      if (answer === '') emptyCount += 1;
     }
+    this.#hasQuit = true;
     throw new SnapshotError('refused', 'no change was chosen', {
       advice: 'answer with the number of a change',
     });
-  };
+  }
 }

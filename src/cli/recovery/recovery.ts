@@ -7,6 +7,7 @@
 // - key-prompt.ts asks key holders to type their keys.
 // - live-prompts.ts asks the operator for the cluster's name and for a Vault token.
 // - choose-change.ts lets the operator choose which change `recover` undoes.
+// - folder-result.ts says what `recover` has brought back in a folder, and what still differs.
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 
 import { type ClusterConfiguration, findWorldReadableSecrets } from '../../configuration/load.ts';

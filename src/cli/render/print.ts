@@ -86,7 +86,11 @@ function renderFix(label: string, fix: string, { width, configFlag }: Screen): r
   return wrapText(label, toOneLine(text), width);
 }
 
-function renderResult({ summary = [], rows, problems }: Result, screen: Screen, now: Date): string {
+function renderResult(
+  { summary = [], isSummaryLast, rows, problems }: Result,
+  screen: Screen,
+  now: Date,
+): string {
   const { width, paint } = screen;
   const notes = problems.map((note) => renderNote(note, screen, now));
   const sections = [
@@ -95,6 +99,7 @@ function renderResult({ summary = [], rows, problems }: Result, screen: Screen, 
     // Wrapped notes are paragraphs, which need an empty line between them.
     ...(width === UNLIMITED_WIDTH ? [notes.flat()] : notes),
   ];
+  if (isSummaryLast) sections.push(sections.shift()!);
   const texts = sections.filter((lines) => lines.length > 0).map((lines) => lines.join('\n'));
   return `${texts.join('\n\n') || 'nothing to do'}\n`;
 }

@@ -43,7 +43,7 @@ function formatCommand(deletions: readonly MassDeletion[], state: ClusterState):
   const words = ['recover', ...new Set(deletions.map(toPath))];
   if (namespace) words.push('--namespace', namespace.replace(/\/$/, ''));
   // A folder needs `--yes`, and a disabled engine `--confirm`. Either can become the other before this runs.
-  words.push('--snapshot', name, '--yes', '--confirm', findClusterName(state));
+  words.push('--snapshot', name, '--no-overwrite', '--yes', '--confirm', findClusterName(state));
   return words.map(toShellWord).join(' ');
 }
 

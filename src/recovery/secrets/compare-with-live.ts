@@ -123,9 +123,17 @@ async function compareItem(
     ? [...describeReplacedSettings(wanted, current), ...describeBuriedVersion(path, secret, current)]
     : [];
   const writable = { ...item, write, caveats, liveVersion };
-  if (current.value) return { ...writable, state: 'changed' };
+  if (current.value)
+    return { ...writable, state: 'changed', losesCurrentValue: !keepsVersions(store, wanted, current) };
   if (current.isDeleted) return { ...writable, state: 'deleted' };
   return { ...writable, state: current.isDestroyed ? 'destroyed' : 'missing' };
+}
+
+/** The engine's own `max_versions` takes another permission to read, but shows in the versions that are left. */
+function keepsVersions({ kind }: kv.SecretsEngine, wanted: WantedItem, current: kv.LiveValue): boolean {
+  const hasDroppedAll = current.version > 1 && current.versions.length === 1;
+  const keepsOne = [wanted, current].some(({ settings }) => settings.max_versions === 1);
+  return kind === 'versioned' && !hasDroppedAll && !keepsOne;
 }
 
 /** Returns undefined if the snapshot has no value. */

@@ -64,6 +64,14 @@ export interface Difference {
   /** If the item is an engine, this is the snapshot that contains the engine. */
   readonly engineSnapshot?: Snapshot;
   readonly needsRaw?: boolean;
+  /** This is set if the item is only in the plan because of its folder. */
+  readonly folder?: ChosenFolder;
+  /** This is set if something newer is in the way of an item in a folder. */
+  readonly heldBack?: HeldBack;
+  /** Whether the operator accepts that the item differs, so that it does not make the command fail. */
+  readonly isOnlyListed?: boolean;
+  /** Whether Vault keeps no version of the value that a write replaces. */
+  readonly losesCurrentValue?: boolean;
   /**
    * Warnings about this item's recovery, such as data that stays lost. While `write` recovers an engine, it
    * can add more warnings to this list.
@@ -76,6 +84,24 @@ export interface Difference {
    * nothing to write.
    */
   readonly write?: (() => Promise<void>) | undefined;
+}
+
+export interface ChosenFolder {
+  /** The path to read from, as in `ItemPaths`. */
+  readonly path: string;
+  /** The chosen time, or the name of the chosen snapshot. */
+  readonly state: Date | string;
+  /** The named snapshot, or the last one before the time. */
+  readonly snapshot: Snapshot | undefined;
+  /** Whether it has neither policies nor transit keys. */
+  readonly hasOnlySecrets: boolean;
+}
+
+interface HeldBack {
+  /** Replaces the current value, or hides a newer deleted version. It is undefined if that is impossible. */
+  readonly write: (() => Promise<void>) | undefined;
+  /** An entry from the list of changes covers the items that it names. `--before` and `--snapshot` cover all. */
+  readonly isCovered: boolean;
 }
 
 /** A warning for the operator about something that a recovery does not bring back, or could not confirm. */

@@ -5,7 +5,7 @@
 // whose `write` function recovers the item.
 //
 // This file has the steps, and `src/cli/recovery/commands/recover.ts` calls them in this order: `requireAccess`,
-// `findScope`, the two steps in `search/plan.ts`, and then `writeAll` or `writeWithEngines`.
+// `findScope`, the two steps in `search/plan.ts`, and then `writeAll` or `saveAndWrite`.
 //
 // - `leader-connection.ts` connects to the leader, and `live-cluster.ts` describes that connection.
 // - `kv.ts` reads and writes the secrets, transit keys and policies of the running cluster.
@@ -94,18 +94,31 @@ async function toKeyFolder(live: LiveCluster, request: RecoveryRequest): Promise
   return engine?.mount === folder ? { ...request, path: folder, targetPath: folder } : request;
 }
 
+/** Whether the plan has an engine, or replaces a value in a folder that Vault then has no version of. */
+export function needsSavedState(planned: readonly Difference[]): boolean {
+  return planned.some(
+    ({ engineSnapshot, folder, losesCurrentValue }) => engineSnapshot || (folder && losesCurrentValue),
+  );
+}
+
 /**
- * Writes the planned items if they include a disabled engine. Unlike `writeAll`, it takes a snapshot of the
- * cluster's current state first. The returned summary shows how to undo the recovery.
+ * Writes the planned items. Unlike `writeAll`, it takes a snapshot of the cluster's current state first. The
+ * returned summary shows how to undo the recovery of an engine.
  */
-export async function writeWithEngines(
+export async function saveAndWrite(
   recovery: Recovery,
   target: LiveCluster & SafetySnapshotRequest['target'],
   planned: readonly Difference[],
   askDaemon: SafetySnapshotRequest['askDaemon'],
 ) {
   const engines = planned.filter(({ engineSnapshot }) => engineSnapshot);
-  const sources = engines.map(({ engineSnapshot }) => engineSnapshot!);
+  const sources = [
+    ...new Set(
+      [...engines, ...planned].flatMap(
+        ({ engineSnapshot, folder }) => engineSnapshot ?? folder?.snapshot ?? [],
+      ),
+    ),
+  ];
   const release = await lockRecovery(recovery, target.server.address, target.cluster.cluster_id);
   try {
     await saveBeforeWrite(recovery, target, sources, askDaemon).catch((thrown: unknown) =>

@@ -78,8 +78,14 @@ function isInTerminal(args: readonly string[]): boolean {
 
 async function checkCommand(model: Model, cluster: RealCluster, args: readonly string[], isPrinted: boolean) {
   const { dialog, goal } = model.history;
-  const operator = isInTerminal(args) ? new Operator(dialog!, goal === 'folder' ? FOLDER : undefined) : undefined;
-  const output = await cluster.call(model.recoveryHost, args, operator && ((screen) => operator.answer(screen)));
+  const operator = isInTerminal(args)
+    ? new Operator(dialog!, goal === 'folder' ? FOLDER : undefined)
+    : undefined;
+  const output = await cluster.call(
+    model.recoveryHost,
+    args,
+    operator && ((screen) => operator.answer(screen)),
+  );
   const answers = operator && { named: operator.named, overwrite: operator.overwrite };
   const request = { ...parseCommand(model, args), ...answers, isPrinted };
   const served = await cluster.readServed();

@@ -178,7 +178,9 @@ function judgeEntry(
   const verdicts = model.moments
     .filter((moment) => isExcused || request.named!.every((name) => precedesLoss(moment, name)))
     .map((moment) => judgeRecovery(model, path, { ...request, moment }, observation, canFail));
-  return verdicts.sort((a, b) => a.length - b.length)[0] ?? ['no single time undoes all that the entry names'];
+  return (
+    verdicts.sort((a, b) => a.length - b.length)[0] ?? ['no single time undoes all that the entry names']
+  );
 }
 
 function judgeRecovery(

@@ -6,6 +6,7 @@ import { formatCount, formatTime } from '../../../base/units.ts';
 import type { ManualSnapshot } from '../../../core/snapshot/manifest.ts';
 import { isSafeName } from '../../../core/vault/http/request-path.ts';
 import { SnapshotError, toSnapshotError } from '../../../errors.ts';
+import { listNames } from '../../../monitoring/problems/problem.ts';
 import { matchesWantedPath } from '../../../recovery/barrier/secret-reader.ts';
 import { withTemporaryKit } from '../../../recovery/make-kit.ts';
 import { lockRecovery, type Recovery } from '../../../recovery/recovery.ts';
@@ -16,10 +17,11 @@ import { createCanList, type LiveCluster, withNamespace } from '../../../recover
 import { checkEngine, checkWritePermission, getKeysToDecrypt } from '../../../recovery/secrets/preflight.ts';
 import {
   findScope,
+  needsSavedState,
   type RecoveryScope,
   requireAccess,
+  saveAndWrite,
   writeAll,
-  writeWithEngines,
 } from '../../../recovery/secrets/recover.ts';
 import { listVersions } from '../../../recovery/secrets/search/list-versions.ts';
 import {
@@ -30,6 +32,11 @@ import {
   startWalk,
 } from '../../../recovery/secrets/search/plan.ts';
 import { SourceCheck } from '../../../recovery/secrets/search/source-check.ts';
+import {
+  applyAnswer,
+  listReplaceable,
+  type OverwriteAnswer,
+} from '../../../recovery/secrets/write/replacements.ts';
 import { withLatestIntact } from '../../../selection/choose.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
@@ -40,7 +47,8 @@ import { requestSnapshot } from '../../daemon-client/ask-daemon.ts';
 import { confirm } from '../../prompts.ts';
 import { printNotice, printPlan } from '../../render/print.ts';
 import type { Result, Row } from '../../result.ts';
-import { createChangePrompt } from '../choose-change.ts';
+import { ChangeDialog, type PlanOutcome } from '../choose-change.ts';
+import { addFolderResult, mergeIdenticalNotes, type PrintedCommand, toWarning } from '../folder-result.ts';
 import { confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
 
@@ -103,18 +111,38 @@ interface SnapshotSearch {
 async function recover(command: RecoverCommand): Promise<Result> {
   const { loaded, requests, leader, context } = command;
   const scope = await leader.withLeader((live) => findScope(live, requests));
-  const { flags } = context;
   return await withRecovery(loaded, context, 'ask', async (offline) => {
-    const chooseChange = offline.confirm && !flags.confirm ? createChangePrompt(context) : undefined;
-    const toPlanner = (recovery: Recovery, live: LiveCluster) => ({
-      recovery: withLiveCluster(recovery, live),
-      live,
-      selector: flags,
-      chooseChange,
-    });
+    const dialog = offline.confirm && !context.flags.confirm ? new ChangeDialog(context) : undefined;
+    const lists: Planner['lists'] = new Map();
+    try {
+      return await planAndWrite(command, scope, offline, { dialog, lists });
+    } catch (error) {
+      if (dialog?.resultAfterQuit) return dialog.resultAfterQuit;
+      throw error;
+    } finally {
+      for (const list of lists.values()) await list.close();
+    }
+  });
+}
 
-    // `withLeader` repeats its callback if the leader changes. So the plans are made inside it, and the writes
-    // run outside.
+/** Makes plans until one is final. The keys are only typed once, however often the operator chooses again. */
+async function planAndWrite(
+  { requests, leader, context }: RecoverCommand,
+  scope: RecoveryScope,
+  offline: Recovery,
+  { dialog, lists }: { readonly dialog: ChangeDialog | undefined; readonly lists: Planner['lists'] },
+): Promise<Result> {
+  const { flags } = context;
+  const toPlanner = (recovery: Recovery, live: LiveCluster): Planner => ({
+    recovery: withLiveCluster(recovery, live),
+    live,
+    selector: flags,
+    chooseChange: dialog?.choose,
+    lists,
+  });
+  // `withLeader` repeats its callback if the leader changes. So the plans are made inside it, and the writes
+  // run outside.
+  const askVault = async () => {
     const fromVault: Difference[] = [];
     const tasks: SnapshotTask[] = [];
     for (const request of scope.items) {
@@ -122,44 +150,64 @@ async function recover(command: RecoverCommand): Promise<Result> {
       if ('request' in plan) tasks.push(plan);
       else fromVault.push(plan);
     }
-    const beforeKeys = await leader.withLeader(async (live) => toPlanner(offline, live));
-    if (tasks.length + scope.engines.length === 0)
-      return await confirmAndWrite(toPlan(fromVault, requests), beforeKeys, context);
+    return { fromVault, tasks, planner: await leader.withLeader(async (live) => toPlanner(offline, live)) };
+  };
+  /** Returns undefined if the operator returns to the list of changes. */
+  const finish = async (found: readonly Difference[], planner: Planner) => {
+    const outcome = await confirmAndWrite(found, requests, planner, context);
+    if (dialog?.returnsToList(outcome)) return undefined;
+    if (outcome.result) return outcome.result;
+    throw new SnapshotError('refused', 'not confirmed', { advice: 'answer "y" to continue' });
+  };
 
-    const purpose = flags.dryRun ? 'dry run' : 'use data';
-    const items = tasks.map(({ request }) => request);
-    const paths = [...items.map(({ path }) => path), ...scope.engines];
-    const walk = await startWalk(beforeKeys.recovery, { ...flags, purpose, isSpoolOptional: true }, paths);
-    const sources = new SourceCheck(walk, flags);
-    return await withLatestIntact(beforeKeys.recovery, walk, async (snapshot) => {
-      const search = { scope: { ...scope, items }, sources };
-      if (offline.askForKeys)
-        await leader.withLeader((live) =>
-          checkBeforeKeys(beforeKeys.recovery, live, snapshot, search, context),
-        );
-      const withKeys = await getKeysToDecrypt(beforeKeys.recovery, snapshot);
+  let round = await askVault();
+  while (round.tasks.length + scope.engines.length === 0) {
+    const result = await finish(round.fromVault, round.planner);
+    if (result) return result;
+    round = await askVault();
+  }
 
-      const { planner, found } = await leader.withLeader(async (live) => {
-        const planWith = (recovery: Recovery) =>
-          planWithSnapshots(toPlanner(recovery, live), snapshot, sources, { tasks, engines: scope.engines });
-        return {
-          planner: toPlanner(withKeys, live),
-          found: await withTemporaryKit(withKeys, snapshot, planWith),
-        };
-      });
-      return await confirmAndWrite(toPlan([...fromVault, ...found], requests), planner, context);
-    });
+  const beforeKeys = round.planner.recovery;
+  const purpose = flags.dryRun ? 'dry run' : 'use data';
+  const items = round.tasks.map(({ request }) => request);
+  const paths = [...items.map(({ path }) => path), ...scope.engines];
+  const walk = await startWalk(beforeKeys, { ...flags, purpose, isSpoolOptional: true }, paths);
+  const sources = new SourceCheck(walk, flags);
+  return await withLatestIntact(beforeKeys, walk, async (snapshot) => {
+    const search = { scope: { ...scope, items }, sources };
+    if (offline.askForKeys)
+      await leader.withLeader((live) => checkBeforeKeys(beforeKeys, live, snapshot, search, context));
+    let withKeys = await getKeysToDecrypt(beforeKeys, snapshot);
+
+    for (;;) {
+      const wanted = { tasks: round.tasks, engines: scope.engines };
+      const { planner, found } = await leader.withLeader((live) =>
+        withTemporaryKit(withKeys, snapshot, async (recovery) => {
+          // The next plan can use the same temporary kit.
+          withKeys = recovery;
+          const planner = toPlanner(recovery, live);
+          return { planner, found: await planWithSnapshots(planner, snapshot, sources, wanted) };
+        }),
+      );
+      const result = await finish([...round.fromVault, ...found], planner);
+      if (result) return result;
+      round = await askVault();
+    }
   });
 }
 
 /** An item has two results if the operator has also named its folder. Its write or its refusal is kept. */
-function toPlan(found: readonly Difference[], requests: readonly RecoveryRequest[]): Plan {
+function toPlan(
+  found: readonly Difference[],
+  requests: readonly RecoveryRequest[],
+  answer: OverwriteAnswer,
+): Plan {
   const byPath = new Map<string, Difference>();
   for (const difference of found) {
     const { write, refusal } = byPath.get(difference.path) ?? {};
     if (!write && !refusal) byPath.set(difference.path, difference);
   }
-  const differences = [...byPath.values()];
+  const differences = [...byPath.values()].map((difference) => applyAnswer(difference, answer));
   return { differences, toWrite: differences.filter(({ write }) => write), requests };
 }
 
@@ -169,35 +217,53 @@ function isNamed(path: string, requests: readonly RecoveryRequest[]): boolean {
 }
 
 /**
- * Shows the plan, asks for a confirmation, and writes. If the plan includes an engine, `--yes` is not enough:
- * the operator has to type the cluster's name, or pass it with `--confirm`.
+ * Shows the plan, asks for a confirmation and whether to replace values, and writes. If the plan includes an
+ * engine, `--yes` is not enough: the operator has to type the cluster's name, or pass it with `--confirm`.
  */
 async function confirmAndWrite(
-  plan: Plan,
+  found: readonly Difference[],
+  requests: readonly RecoveryRequest[],
   { recovery, live }: Pick<Planner, 'recovery' | 'live'>,
   context: CommandContext,
-): Promise<Result> {
+): Promise<PlanOutcome> {
   const { flags, host } = context;
-  const { toWrite } = plan;
-  const preview = describePlan(plan);
-  if (toWrite.length === 0 || flags.dryRun) return preview;
+  const command = { context, cluster: recovery.loaded.key };
+  const flagAnswer = flags.overwrite ? 'replace' : 'keep';
+  let plan = toPlan(found, requests, flags.overwrite === undefined ? 'unanswered' : flagAnswer);
+  if (flags.dryRun) return { kind: 'finished', result: describeDryRun(plan, command) };
+  const toAsk = flags.overwrite === undefined && recovery.confirm ? listReplaceable(plan.differences) : [];
+  if (plan.toWrite.length + toAsk.length === 0)
+    return { kind: 'nothing to write', result: describeResult(plan, new Map(), command) };
 
-  const hasEngines = toWrite.some(({ engineSnapshot }) => engineSnapshot);
+  const hasEngines = plan.toWrite.some(({ engineSnapshot }) => engineSnapshot);
   const isConfirmedByFlag = hasEngines ? flags.confirm : flags.yes;
-  if (!isConfirmedByFlag) printPlan(preview, host);
-  const items = `${formatCount(toWrite.length, 'item')} to ${live.server.address}`;
+  if (!isConfirmedByFlag) printPlan(describePreview(plan, toAsk), host);
+  const items = `${formatCount(plan.toWrite.length, 'item')} to ${live.server.address}`;
+  if (hasEngines)
+    await confirmCluster(`This writes ${items}.`, await live.server.describe(), recovery, context);
+  else if (plan.toWrite.length > 0 && !flags.yes && !(await confirm(`\nWrite ${items}?`, context)))
+    return { kind: 'declined' };
 
-  if (!hasEngines) {
-    if (flags.yes || (await confirm(`\nWrite ${items}?`, context)))
-      return describeWritten(plan, await writeAll(toWrite, recovery), flags);
-    throw new SnapshotError('refused', 'not confirmed', { advice: 'answer "y" to continue' });
-  }
+  if (toAsk.length > 0) plan = toPlan(found, requests, await askToReplace(toAsk, context));
+  const { toWrite } = plan;
+  if (toWrite.length === 0) return { kind: 'values kept', result: describeResult(plan, new Map(), command) };
+  if (!needsSavedState(toWrite))
+    return { kind: 'finished', result: describeResult(plan, await writeAll(toWrite, recovery), command) };
 
   const cluster = await live.server.describe();
-  await confirmCluster(`This writes ${items}.`, cluster, recovery, context);
   const askDaemon = (request: ManualSnapshot) => requestSnapshot(cluster.cluster_id, request, context);
-  const { results, summary } = await writeWithEngines(recovery, { ...live, cluster }, toWrite, askDaemon);
-  return { ...describeWritten(plan, results, flags), summary };
+  const { results, summary } = await saveAndWrite(recovery, { ...live, cluster }, toWrite, askDaemon);
+  return {
+    kind: 'finished',
+    result: describeResult(plan, results, command, hasEngines ? summary : undefined),
+  };
+}
+
+async function askToReplace(items: readonly Difference[], context: CommandContext): Promise<OverwriteAnswer> {
+  context.host.err('\n');
+  printNotice(`Changed since the chosen state: ${listNames(items.map(({ path }) => path))}`, context.host);
+  const values = items.length === 1 ? 'this value' : `these ${items.length} values`;
+  return (await confirm(`Also replace ${values}?`, context)) ? 'replace' : 'keep';
 }
 
 function withLiveCluster(recovery: Recovery, live: LiveCluster): Recovery {
@@ -246,11 +312,60 @@ async function checkCanWrite(
   await release();
 }
 
-function describePlan({ differences, toWrite, requests }: Plan): Result {
+function listPlannedOutcomes({ toWrite }: Plan): Map<string, string> {
   const outcomes = new Map<string, string>();
   for (const { path, state } of toWrite)
     outcomes.set(path, state === 'changed' ? 'overwrites the current value' : 'recoverable');
-  return describeDifferences(differences, outcomes, requests);
+  return outcomes;
+}
+
+/** Describes the plan before the questions. `toAsk` has the items whose replacement needs an answer of its own. */
+function describePreview(plan: Plan, toAsk: readonly Difference[]): Result {
+  const outcomes = listPlannedOutcomes(plan);
+  for (const { path } of toAsk) outcomes.set(path, 'replaced if you agree');
+  const differences = plan.differences.map((difference) =>
+    outcomes.has(difference.path) ? { ...difference, isOnlyListed: !difference.write } : difference,
+  );
+  const preview = describeDifferences(differences, outcomes, plan.requests);
+  return { ...preview, problems: mergeIdenticalNotes(preview.problems) };
+}
+
+/** A dry run asks no question, so another value in a folder does not make it fail. */
+function describeDryRun(plan: Plan, command: PrintedCommand): Result {
+  const outcomes = listPlannedOutcomes(plan);
+  const differences = plan.differences.map((difference) =>
+    difference.heldBack && difference.state === 'changed'
+      ? { ...difference, isOnlyListed: true }
+      : difference,
+  );
+  const result = describeDifferences(differences, outcomes, plan.requests);
+  return conclude(result, differences, new Set(outcomes.keys()), command);
+}
+
+/** `summary` replaces the usual one. */
+function describeResult(
+  plan: Plan,
+  outcomes: Outcomes,
+  command: PrintedCommand,
+  summary?: Result['summary'],
+): Result {
+  const { differences, toWrite, requests } = plan;
+  const result =
+    toWrite.length > 0
+      ? describeWritten(plan, outcomes, command.context.flags)
+      : describeDifferences(differences, outcomes, requests);
+  const recovered = new Set([...outcomes.keys()].filter((path) => outcomes.get(path) === 'recovered'));
+  return conclude({ ...result, ...(summary && { summary }) }, differences, recovered, command);
+}
+
+function conclude(
+  result: Result,
+  differences: readonly Difference[],
+  recovered: ReadonlySet<string>,
+  command: PrintedCommand,
+): Result {
+  const problems = command.context.flags.json ? result.problems : mergeIdenticalNotes(result.problems);
+  return addFolderResult({ ...result, problems }, differences, recovered, command);
 }
 
 function describeWritten({ differences, toWrite, requests }: Plan, outcomes: Outcomes, flags: Flags): Result {
@@ -383,7 +498,10 @@ function describeDifferences(
   return {
     summary,
     rows: shown.map((difference) => toRow(difference, outcomes.get(difference.path))),
-    problems: shown.flatMap((difference) => toNotes(difference, outcomes.get(difference.path))),
+    problems: shown.flatMap((difference) => {
+      const notes = toNotes(difference, outcomes.get(difference.path));
+      return difference.isOnlyListed ? notes.map(toWarning) : notes;
+    }),
   };
 }
 

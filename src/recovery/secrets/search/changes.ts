@@ -4,6 +4,7 @@
 import { formatCount, formatTime } from '../../../base/units.ts';
 import { SnapshotError } from '../../../errors.ts';
 import { listNames } from '../../../monitoring/problems/problem.ts';
+import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import { compareWithLive } from '../compare-with-live.ts';
 import * as kv from '../kv.ts';
@@ -11,6 +12,7 @@ import { withNamespace } from '../live-cluster.ts';
 import { findKeyLoss, parseKeyBackup } from '../transit-key.ts';
 import { listItems } from './canary-paths.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
+import { splitByTime, type UndoWindow } from './split-by-time.ts';
 import { readVersionsBelow } from './vault-versions.ts';
 import { isSameVersion, wasServed } from './versions.ts';
 
@@ -19,6 +21,8 @@ export interface PathChange {
   readonly when: string;
   /** The time that names the state before this change. */
   readonly before: Date;
+  /** The items that it names, with their namespace. Going back to `before` undoes the change for all of them. */
+  readonly paths: ReadonlySet<string>;
 }
 
 type Item = Pick<StoredSecret, 'versions'> & Partial<Pick<StoredSecret, 'kind' | 'fingerprint' | 'value'>>;
@@ -30,14 +34,14 @@ interface State {
   readonly engineUuid?: string | undefined;
 }
 
-interface ItemEvent {
+/** The end of a value that Vault has served. */
+interface ItemEvent extends UndoWindow {
   readonly kind: 'deleted' | 'overwritten';
   readonly path: string;
   /** Only KV version 2 records a time, and only for a write and a soft deletion. */
   readonly time?: Date | undefined;
-  readonly versionNumber?: number;
-  /** This is set if the overwritten version was already deleted. Only a time before that names its value. */
-  readonly servedUntil?: Date | undefined;
+  /** The version that came next. After a deletion, it has created the secret again. */
+  readonly next?: SecretVersion | undefined;
 }
 
 const NOTHING: State = { time: new Date(0), items: new Map() };
@@ -56,14 +60,14 @@ export function listVersionChanges(
 }
 
 /**
- * Goes back from Vault through the snapshots, and yields the changes of each step that has any. Returns whether
+ * Goes back from Vault through the snapshots, and yields the changes since each one, with its size. Returns whether
  * the path exists in any of these states.
  */
 export async function* readChanges(
   context: SearchContext,
   first: DecryptedSnapshot,
   path: string,
-): AsyncGenerator<readonly PathChange[], boolean> {
+): AsyncGenerator<{ readonly changes: readonly PathChange[]; readonly bytes: number }, boolean> {
   const { history, live } = context;
   const fullPath = withNamespace(live, path);
   let newer = await readVaultState(context, first, path);
@@ -75,8 +79,10 @@ export async function* readChanges(
       engineUuid: history.findEngineUuid(fullPath, contents),
     };
     exists ||= older.items.size > 0;
-    const changes = compareStates(fullPath, older, newer);
-    if (changes.length > 0) yield changes;
+    yield {
+      changes: compareStates(fullPath, older, newer),
+      bytes: contents.snapshot.summary.meta.stateBytes,
+    };
     newer = older;
   }
   return exists || (path.endsWith('/') && (await kv.isFolder(await kv.requireEngine(live, path), path)));
@@ -118,12 +124,12 @@ async function readUnversionedItems(
   return items;
 }
 
-/** Returns the changes between two states, latest first. A folder has at most one of each kind. */
+/** Returns the changes between two states, latest first. */
 function compareStates(wantedPath: string, older: State, newer: State): readonly PathChange[] {
   const paths = [...new Set([...older.items.keys(), ...newer.items.keys()])].sort();
   const events = paths.flatMap((path) => listEvents(path, older, newer));
   const groups = wantedPath.endsWith('/')
-    ? [...Map.groupBy(events, ({ kind }) => kind).values()]
+    ? [...Map.groupBy(events, ({ kind }) => kind).values()].flatMap(splitByTime)
     : events.map((event) => [event]);
   const changes = groups.map((group) => toChange(wantedPath, group, older, newer));
   return changes.sort((a, b) => b.before.getTime() - a.before.getTime());
@@ -140,23 +146,33 @@ function listEvents(path: string, older: State, newer: State): readonly ItemEven
       version.createdAt > older.time && !oldItem?.versions.some((old) => isSameVersion(old, version)),
   );
 
-  const events: ItemEvent[] = [];
-  for (const version of written) {
-    const previous = versions[versions.indexOf(version) - 1];
-    // If the previous version was already gone in the older state, this write has replaced nothing.
-    if (!wasThere && !(previous && written.includes(previous))) continue;
-    const { createdAt: time, number: versionNumber } = version;
-    const servedUntil = previous?.deletedAt && previous.deletedAt < time ? previous.deletedAt : undefined;
-    events.push({ kind: 'overwritten', path, time, versionNumber, servedUntil });
-  }
-  if (wasThere && isThere && written.length === 0 && hasOtherValue(oldItem!, newItem!))
-    events.push({ kind: 'overwritten', path });
-
-  const { deletedAt, isSetToExpire, isDestroyed } = versions.at(-1) ?? {};
+  // These versions were current one after the other. The first is undefined if the item had no versions.
+  const oldVersion = oldItem?.versions.at(-1);
+  const updated = versions.find((version) => isSameVersion(version, oldVersion));
+  const served = [...(wasThere ? [updated ?? oldVersion] : []), ...written];
+  const { isSetToExpire, isDestroyed } = versions.at(-1) ?? {};
   const hasExpired = isSetToExpire && !isDestroyed;
-  if (!isThere && !hasExpired && (wasThere || written.length > 0)) {
-    const isRecorded = deletedAt && deletedAt > older.time && deletedAt < newer.time;
-    events.push({ kind: 'deleted', path, time: isRecorded ? deletedAt : undefined });
+
+  const events: ItemEvent[] = [];
+  for (const [index, version] of served.entries()) {
+    const next = served[index + 1];
+    const startMs = Math.max(older.time.getTime(), version?.createdAt.getTime() ?? 0);
+    const add = (kind: ItemEvent['kind'], untilMs: number, time?: Date) =>
+      events.push({ kind, path, time, next, afterMs: Math.min(startMs, untilMs - 1), untilMs });
+    // Without a recorded time, a secret was deleted as late as possible, so that the state before has its last
+    // value. It was overwritten as early as possible, so that the state before has its old value.
+    const latestEnd = next?.createdAt ?? newer.time;
+    const { deletedAt } = version ?? {};
+    const recordedEnd = deletedAt && deletedAt > older.time && deletedAt <= latestEnd ? deletedAt : undefined;
+    const endMs = (recordedEnd ?? latestEnd).getTime();
+    if (next) {
+      // If the numbers begin again, the secret was purged before this write.
+      const wasPurged = version !== undefined && next.number <= version.number;
+      if (wasPurged || (recordedEnd && !version?.isSetToExpire)) add('deleted', endMs, recordedEnd);
+      else add('overwritten', endMs, next.createdAt);
+    } else if (!isThere && !hasExpired) add('deleted', endMs, recordedEnd);
+    else if (isThere && written.length === 0 && hasOtherValue(oldItem!, newItem!))
+      add('overwritten', startMs + 1);
   }
   return events;
 }
@@ -177,31 +193,32 @@ function hasOtherValue(older: Item, newer: Item): boolean {
   return !olderKey || !newerKey || findKeyLoss(olderKey, newerKey) !== undefined;
 }
 
+/** `events` must be sorted, so that the time before the first one undoes them all. */
 function toChange(wantedPath: string, events: readonly ItemEvent[], older: State, newer: State): PathChange {
-  // Without a recorded time, a secret was overwritten as early as possible, so that the state before has its old
-  // value. It was deleted as late as possible, so that the state before has its last value.
-  const assumedMs = events[0]!.kind === 'deleted' ? newer.time.getTime() : older.time.getTime() + 1;
-  const timesMs = events.map(({ time }) => time?.getTime() ?? assumedMs).sort((a, b) => a - b);
-  const earliest = new Date(timesMs[0]!);
-  const before = events.reduce(
-    (time, { servedUntil = time }) => (servedUntil < time ? servedUntil : time),
-    earliest,
-  );
-
-  const isRecorded = events.every(({ time }) => time !== undefined);
-  const [start, end] = (isRecorded ? [earliest, new Date(timesMs.at(-1)!)] : [older.time, newer.time]).map(
-    formatTime,
-  );
+  // If all secrets have a new value, the writes are what the operator has noticed.
+  const isRewritten = events.every(({ next }) => next);
+  const times = events.map(({ time, next }) => (isRewritten ? next?.createdAt : time));
+  const recorded = times.filter((time) => time !== undefined).sort((a, b) => a.getTime() - b.getTime());
+  const range =
+    recorded.length === events.length ? [recorded[0]!, recorded.at(-1)!] : [older.time, newer.time];
+  const [start, end] = range.map(formatTime);
   const when = start === end ? `at ${start}` : `between ${start} and ${end}`;
   const isNewEngine = older.engineUuid && newer.engineUuid && older.engineUuid !== newer.engineUuid;
   const cause = isNewEngine ? '; the engine was replaced' : '';
-  return { what: `${describeEvents(wantedPath, events, older)}${cause}`, when, before };
+  const what = describeEvents(wantedPath, isRewritten ? 'overwritten' : events[0]!.kind, events, older);
+  const paths = new Set(events.map(({ path }) => path));
+  return { what: `${what}${cause}`, when, before: new Date(events[0]!.untilMs), paths };
 }
 
-function describeEvents(wantedPath: string, events: readonly ItemEvent[], older: State): string {
-  const { kind, path, versionNumber } = events[0]!;
-  if (!wantedPath.endsWith('/')) return versionNumber ? `version ${versionNumber} written` : kind;
-  const names = [...new Set(events.map((event) => event.path.slice(wantedPath.length)))];
+function describeEvents(
+  wantedPath: string,
+  kind: ItemEvent['kind'],
+  events: readonly ItemEvent[],
+  older: State,
+): string {
+  const { path, next } = events[0]!;
+  if (!wantedPath.endsWith('/')) return next ? `version ${next.number} written` : kind;
+  const names = [...new Set(events.map((event) => event.path.slice(wantedPath.length)))].sort();
   const { kind: itemKind = 'KV secret' } = older.items.get(path) ?? {};
   return `${formatCount(names.length, itemKind === 'KV secret' ? 'secret' : 'item')} ${kind} (${listNames(names)})`;
 }

@@ -9,7 +9,7 @@ import type { TimelineGap } from '../../../selection/decide.ts';
 import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { StoredSecret } from '../../barrier/secret-reader.ts';
 import { compareWithLive } from '../compare-with-live.ts';
-import type { Difference, ItemPaths } from '../difference.ts';
+import type { ChosenFolder, Difference, ItemPaths } from '../difference.ts';
 import * as kv from '../kv.ts';
 import { withNamespace } from '../live-cluster.ts';
 import { listItems } from './canary-paths.ts';
@@ -125,12 +125,21 @@ export async function planChosenState(
     if (source) refusal ??= await sources.findRefusal(recovery, live, source.snapshot, { path, gaps });
   if (refusal) return [{ path: targetPath, state: refusal, takenAt: earlier?.takenAt }];
 
+  const hasOnlySecrets = served.every(({ stored }) => !stored || stored.secret.kind === 'KV secret');
+  const folder = {
+    path,
+    state: before ?? earlier!.snapshot.name,
+    snapshot: earlier?.snapshot,
+    hasOnlySecrets,
+  };
   const differences: Difference[] = [];
   for (const [source, items] of bySource) {
     const compare = () =>
       source ? compareStored(context, request, source, items) : planUnstored(context, request, state, items);
     for (const difference of await recovery.progress.track('comparing with the cluster', compare))
-      differences.push(isFolder ? protectNewerValue(context, request, state, difference) : difference);
+      differences.push(
+        isFolder ? protectNewerValue(context, request, folder, { ...difference, folder }) : difference,
+      );
   }
   return differences.sort((a, b) => (a.path < b.path ? -1 : 1));
 }
@@ -173,13 +182,16 @@ async function planUnstored(
       return {
         path,
         state: 'changed',
-        caveats: [{ subject: path, message: `overwritten: ${lost}`, fix: advice }],
+        caveats: [{ subject: path, code: 'refused', message: `overwritten: ${lost}`, fix: advice }],
       };
     const older =
       earlier?.secrets.get(fullPath)?.value &&
       (await planFromSnapshot(context, item, earlier, version, () => (doubt ? [doubt] : [])));
     if (older && older.state !== 'same') return older;
-    return { path, state: new SnapshotError('not_found', lost, { subject: path, advice }) };
+    return {
+      path,
+      state: new SnapshotError(isInFolder ? 'refused' : 'not_found', lost, { subject: path, advice }),
+    };
   };
   const differences: Difference[] = [];
   // The items are planned one after the other, because each can lead to a question.
@@ -187,29 +199,23 @@ async function planUnstored(
   return differences;
 }
 
-/** A folder replaces no value, and hides no newer version. For that, the operator has to name the secret. */
+/** Holds back the write of an item in a folder if it would replace a value, or hide a newer version. */
 function protectNewerValue(
   { recovery }: SearchContext,
   request: ItemPaths,
-  { before, earlier }: ChosenState,
+  folder: ChosenFolder,
   difference: Difference,
 ): Difference {
   const { path, state, version, liveVersion, write, caveats = [] } = difference;
   const sourcePath = `${request.path}${path.slice(request.targetPath.length)}`;
-  const formatCommand = () => recovery.formatCommand(before ?? earlier!.snapshot.name, sourcePath);
+  const formatCommand = () => recovery.formatCommand(folder.state, sourcePath);
   if (state === 'expired') return { ...difference, caveats: caveats.map(({ code: _, ...note }) => note) };
-  if (state === 'changed' && (write || difference.refusal)) {
-    const note = {
-      subject: path,
-      message: 'overwritten',
-      fix: `to replace its value, run: ${formatCommand()}`,
-    };
-    return { ...difference, write: undefined, refusal: undefined, caveats: [note] };
-  }
+  const held = { ...difference, write: undefined, heldBack: { write, isCovered: true } };
+  if (state === 'changed' || difference.alternativePath) return write ? { ...held, caveats: [] } : held;
 
   const isNewer = path !== sourcePath || !version || wasWrittenBefore(version, liveVersion);
   if (state !== 'deleted' || !write || !liveVersion || !isNewer) return difference;
   const fact = `has the newer ${describeVersion(liveVersion)}, which is deleted`;
   const advice = `undelete that by recovering this path without a time. Or for the older value, run: ${formatCommand()}`;
-  return { ...difference, write: undefined, refusal: new SnapshotError('refused', fact, { advice }) };
+  return { ...held, refusal: new SnapshotError('refused', fact, { advice }) };
 }

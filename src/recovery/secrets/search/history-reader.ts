@@ -1,6 +1,6 @@
 import * as v from 'valibot';
 import { writeAuditLog } from '../../../base/host-log.ts';
-import { formatCount } from '../../../base/units.ts';
+import { formatBytes, formatCount } from '../../../base/units.ts';
 import { getParsed } from '../../../core/vault/kv-access.ts';
 import { ignoreCodes } from '../../../errors.ts';
 import type { Candidate } from '../../../selection/candidates.ts';
@@ -169,6 +169,10 @@ export class HistoryReader implements MountHistory {
     }
 
     const totalBytes = entries.reduce((sum, { candidates }) => sum + candidates[0]!.size, 0);
+    if (entries.length > 0) {
+      const amount = `${formatCount(entries.length, before ? 'older snapshot' : 'snapshot')} (${formatBytes(totalBytes)})`;
+      recovery.print(`searching up to ${amount} for ${this.#wanted.paths.join(', ')}`);
+    }
     let doneBytes = 0;
     // The caller can start a step of its own in between, which is then shown instead.
     const { onProgress, end } = recovery.progress.start('searching older snapshots', 'background');

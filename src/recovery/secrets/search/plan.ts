@@ -3,14 +3,16 @@
 // - A time or a snapshot names one state: `chosen-state.ts`.
 // - Without one, a lost item gets its last value: `last-value.ts`. So does a disabled engine: `disabled-engine.ts`.
 // - For a folder or an item that Vault still serves, the operator chooses a time from a list: `changes.ts`.
+//   `split-by-time.ts` forms its entries, and `change-list.ts` reads it page by page.
 //
 // This file decides which of these applies to each path, and asks Vault first: `vault-versions.ts`. `search.ts`
 // then reads the snapshots with `history-reader.ts`, and `source-check.ts` decides whether they can be used.
 // `versions.ts` compares versions, `canary-paths.ts` names the daemon's own secrets, and `list-versions.ts` is
 // for `recover --versions`.
 
+import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatTime } from '../../../base/units.ts';
-import { ignoreFailure } from '../../../errors.ts';
+import { advise, cli, ignoreFailure, SnapshotError } from '../../../errors.ts';
 import type { SnapshotSelector } from '../../../selection/candidates.ts';
 import { withLatestIntact } from '../../../selection/choose.ts';
 import { OtherNodes } from '../../../selection/other-nodes.ts';
@@ -21,20 +23,21 @@ import type { Recovery } from '../../recovery.ts';
 import { forgottenSlashError } from '../check-request.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import * as kv from '../kv.ts';
-import { existsForOperator, type LiveCluster } from '../live-cluster.ts';
-import { listVersionChanges, type PathChange, readChanges } from './changes.ts';
+import { existsForOperator, type LiveCluster, withNamespace } from '../live-cluster.ts';
+import { ChangeList } from './change-list.ts';
+import { listVersionChanges, type PathChange } from './changes.ts';
 import type { SearchContext } from './history-reader.ts';
 import { explainNotFound } from './last-value.ts';
 import { openSearch, searchSnapshots } from './search.ts';
 import type { SourceCheck } from './source-check.ts';
 import { planFromVault, readVersionsOfSecret } from './vault-versions.ts';
 
-/** Lets the operator choose a change, and returns the time before it. They can only answer `older` if allowed. */
+/** Lets the operator choose a change. They can only answer `older` if allowed. */
 export type ChooseChange = (
   path: string,
   changes: readonly PathChange[],
   mightHaveOlder: boolean,
-) => Promise<Date | 'older'>;
+) => Promise<PathChange | 'older'>;
 
 export interface Planner {
   readonly recovery: Recovery;
@@ -42,13 +45,15 @@ export interface Planner {
   readonly selector: SnapshotSelector;
   /** This is undefined without a terminal, and with `--yes`. */
   readonly chooseChange: ChooseChange | undefined;
+  /** The lists that were read from snapshots so far, by their path. The caller has to close them. */
+  readonly lists: Map<string, ChangeList>;
 }
 
 /** A request for which Vault is not enough. */
 export type SnapshotTask =
   /** The flags name the state, or else the item is lost. */
   | { readonly kind: 'search'; readonly request: RecoveryRequest }
-  | { readonly kind: 'chosen time'; readonly request: RecoveryRequest; readonly before: Date }
+  | { readonly kind: 'chosen time'; readonly request: RecoveryRequest; readonly change: PathChange }
   /** The operator has already seen the changes in `known`. */
   | {
       readonly kind: 'needs a choice';
@@ -67,6 +72,9 @@ export async function planWithVault(
   if (selector.snapshot) return search;
   if (selector.before) return (await planVersionAt(planner, request, selector.before)) ?? search;
 
+  const list = planner.lists.get(path);
+  if (list) return { kind: 'needs a choice', request, known: list.known };
+
   const versions = await readVersionsOfSecret(live, path);
   const isLost = !path.endsWith('/') && !(await existsForOperator(await kv.requireEngine(live, path), path));
   if (isLost)
@@ -74,9 +82,9 @@ export async function planWithVault(
 
   const known = listVersionChanges(path, versions, recovery.host.clock.now());
   if (known.length > 0 && !chooseChange) return describeChoices(recovery, request, known);
-  const before = known.length > 0 ? await chooseChange!(path, known, true) : 'older';
-  if (before === 'older') return { kind: 'needs a choice', request, known };
-  return (await planVersionAt(planner, request, before)) ?? { kind: 'chosen time', request, before };
+  const change = known.length > 0 ? await chooseChange!(path, known, true) : 'older';
+  if (change === 'older') return { kind: 'needs a choice', request, known };
+  return (await planVersionAt(planner, request, change.before)) ?? { kind: 'chosen time', request, change };
 }
 
 /** Plans the version that a secret had right before this time, if Vault still has it. */
@@ -138,7 +146,7 @@ export async function planWithSnapshots(
   for (const task of tasks) {
     const { path, targetPath } = task.request;
     if (task.kind === 'chosen time')
-      differences.push(...(await planTime(planner, sources, task.request, task.before)));
+      differences.push(...(await planChange(planner, sources, task.request, task.change)));
     if (task.kind === 'needs a choice')
       differences.push(...(await planChoice(planner, snapshot, sources, task)));
     if (!found.some((difference) => difference.state === 'folder' && difference.path === targetPath))
@@ -165,54 +173,80 @@ async function planChoice(
   sources: SourceCheck,
   { request, known }: Extract<SnapshotTask, { kind: 'needs a choice' }>,
 ): Promise<readonly Difference[]> {
-  const { recovery, live, chooseChange } = planner;
+  const { recovery, live, chooseChange, lists } = planner;
   const { path, targetPath } = request;
-  const { context, first } = await openSearch(
-    recovery,
-    live,
-    snapshot,
-    { items: [request], engines: [] },
-    sources,
-  );
-  const changes = [...known];
-  const isNew = ({ before }: PathChange) =>
-    !changes.some((other) => other.before.getTime() === before.getTime());
-  const steps = readChanges(context, first, path);
-  let choice: Date | 'older' = 'older';
-  try {
-    while (choice === 'older') {
-      const step = await steps.next();
-      if (step.done && changes.length === 0)
-        return [
-          step.value
-            ? await describeNoChange(context, request, snapshot)
-            : await explainNotFound(context, targetPath),
-        ];
-      const added = step.done ? [] : step.value.filter(isNew);
-      if (!step.done && added.length === 0) continue;
-      changes.push(...added);
-      if (!chooseChange) return [describeChoices(recovery, request, changes)];
-      choice = await chooseChange(path, changes, !step.done);
-    }
-  } finally {
-    await steps.return(true);
+  let list = lists.get(path);
+  const isNew = !list;
+  if (!list) {
+    const wanted = { items: [request], engines: [] };
+    const { context, first } = await openSearch(recovery, live, snapshot, wanted, sources);
+    list = new ChangeList(context, first, path, known);
   }
-  const fromVault = await planVersionAt(planner, request, choice);
-  return fromVault ? [fromVault] : await planTime(planner, sources, request, choice);
+
+  // A list cannot continue after an error, so it is only kept if this function gets to its end.
+  lists.delete(path);
+  let choice: PathChange | 'older';
+  try {
+    const changes = isNew ? await list.findNext() : list.shown;
+    if (changes.length === 0 || !chooseChange) {
+      await list.close();
+      if (changes.length > 0) return [describeChoices(recovery, request, changes)];
+      if (list.pathExists) return [await describeNoChange(list.context, request, snapshot)];
+      return [await explainNotFound(list.context, targetPath)];
+    }
+    choice = isNew ? 'older' : await chooseChange(path, list.shown, list.mightHaveOlder);
+    while (choice === 'older') {
+      await list.showMore();
+      choice = await chooseChange(path, list.shown, list.mightHaveOlder);
+    }
+  } catch (error) {
+    await list.close();
+    throw error;
+  }
+  lists.set(path, list);
+  // Vault is only enough for a change that it shows itself. After a restore, it lacks the others.
+  const fromVault = list.known.includes(choice) && (await planVersionAt(planner, request, choice.before));
+  return fromVault ? [fromVault] : await planChange(planner, sources, request, choice);
 }
 
-/** Plans a time that the operator has chosen from a list, just as if they had passed it with `--before`. */
-async function planTime(
+/** Plans the time before a change from the list, just as if the operator had passed it with `--before`. */
+async function planChange(
   { recovery, live }: Planner,
   sources: SourceCheck,
   request: RecoveryRequest,
-  before: Date,
+  change: PathChange,
 ) {
+  const { before } = change;
   const walk = await startWalk(recovery, { ...sources.walk.request, before }, [request.path]);
   const wanted = { items: [request], engines: [], before };
-  return await withLatestIntact(recovery, walk, (snapshot) =>
+  const differences = await withLatestIntact(recovery, walk, (snapshot) =>
     searchSnapshots(recovery, live, snapshot, wanted, sources.withWalk(walk)),
   );
+  return differences.some(({ folder }) => folder)
+    ? coverChange(live, request, change, differences)
+    : differences;
+}
+
+/** Limits the replacements in a folder to the items that a change names, and makes sure that none is left out. */
+function coverChange(
+  live: LiveCluster,
+  { path, targetPath }: RecoveryRequest,
+  change: PathChange,
+  differences: readonly Difference[],
+): readonly Difference[] {
+  const names = new Set([...change.paths].map((named) => named.slice(withNamespace(live, path).length)));
+  const covered: Difference[] = [];
+  for (const difference of differences) {
+    const { heldBack } = difference;
+    const isCovered = names.delete(difference.path.slice(targetPath.length));
+    covered.push(heldBack ? { ...difference, heldBack: { ...heldBack, isCovered } } : difference);
+  }
+  for (const name of names) {
+    const advice = advise`to list its versions, run ${cli(`recover ${toShellWord(`${path}${name}`)} --versions`)}`;
+    const state = new SnapshotError('refused', `not found at ${formatTime(change.before)}`, { advice });
+    covered.push({ path: `${targetPath}${name}`, state });
+  }
+  return covered;
 }
 
 function describeChoices(

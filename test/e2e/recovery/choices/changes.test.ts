@@ -1,5 +1,7 @@
 // Tests that `recover` without a time shows what has changed, and lets the operator choose.
 
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -39,14 +41,49 @@ describe('a folder', () => {
     expect(stderr).toMatch(/^ +1 +2 secrets deleted \(api, db\)\n.* \d\d:\d\d:\d\dZ$/m);
   });
 
-  it('shows older changes on request, without asking for the keys again', async () => {
+  it('shows ten changes at a time, and older ones without asking for the keys again', async () => {
+    const { mount, host, put, served, recoverInTerminal } = await createEngineFixture(node);
+    await node.write(`${mount}/config`, { max_versions: 20 });
+    for (let number = 0; number <= 12; number++) {
+      await put('db', `value ${number}`);
+      if (number % 4 === 0) await host.take();
+    }
+
+    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['o', '12', 'y']);
+
+    expect([code, questions], stderr).toEqual([0, ['key', 'change', 'change', 'replace']]);
+    expect(stderr).toMatch(/\[1-10, o for older ones, .*\[1-12, q to quit\]/s);
+    expect(await served('db')).toEqual(['value 0']);
+  });
+
+  it('returns to the list after a declined plan, without asking for the keys again', async () => {
     const { mount, served, recoverInTerminal } = await loseTwoSecrets();
 
-    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['o', '2', 'y']);
+    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['2', 'n', '1', 'y']);
 
-    expect([code, questions], stderr).toEqual([0, ['key', 'change', 'change', 'write']]);
-    expect(stderr.slice(0, stderr.indexOf('which change?'))).not.toMatch(/former/);
-    expect(await served('former', 'db', 'api')).toEqual(['former', 'db', 'api']);
+    expect([code, questions], stderr).toEqual([0, ['key', 'change', 'write', 'change', 'write']]);
+    expect(await served('former', 'db', 'api')).toEqual([undefined, 'db', 'api']);
+  });
+
+  it('gets the values of the chosen change back after one more question, and keeps a rotated one', async () => {
+    const { mount, host, put, purge, served, recoverInTerminal } = await createEngineFixture(node, 'kv');
+    for (const name of ['api', 'db', 'lost', 'rotated']) await put(name, 'old');
+    await host.take();
+    for (const name of ['api', 'db']) await put(name, 'wrong');
+    await host.take();
+    await put('rotated', 'new');
+    await purge('lost');
+
+    const output = await recoverInTerminal([`${mount}/`], ['3', 'y', 'y']);
+
+    expect([output.code, output.questions], output.stderr).toEqual([
+      0,
+      ['key', 'change', 'write', 'replace'],
+    ]);
+    expect(await served('api', 'db', 'lost', 'rotated')).toEqual(['old', 'old', 'old', 'new']);
+    expect(output.stderr).toContain(`${mount}/api, ${mount}/db\nAlso replace these 2 values? [y/N]`);
+    expect(output.stderr).toContain(`current state saved: ${host.destination}`);
+    expect(output.summary?.at(-1)).toBe('3 secrets recovered, 1 still differs from the chosen state');
   });
 
   it.each([
@@ -66,9 +103,12 @@ describe('a folder', () => {
   it('asks again after a typo, so that the keys are only typed once', async () => {
     const { mount, served, recoverInTerminal } = await loseTwoSecrets();
 
-    const { questions } = await recoverInTerminal([`${mount}/`], ['11', '1', 'y']);
+    const { questions } = await recoverInTerminal([`${mount}/`], ['11', '0', 'x', '1', 'y']);
 
-    expect([questions, await served('db')]).toEqual([['key', 'change', 'change', 'write'], ['db']]);
+    expect([questions, await served('db')]).toEqual([
+      ['key', 'change', 'change', 'change', 'change', 'write'],
+      ['db'],
+    ]);
   });
 
   it('stays as it is with --yes, and the printed command recovers the latest change', async () => {
@@ -165,6 +205,30 @@ describe('an overwritten secret', () => {
     expect(stderr).toMatch(/1 +version 3 written.*2 +version 2 written/s);
   });
 
+  it('can be chosen again after a declined plan, without keys', async () => {
+    const { mount, put, served, recoverInTerminal } = await createEngineFixture(node);
+    for (const value of ['first', 'second', 'third']) await put('db', value);
+
+    const { questions } = await recoverInTerminal([`${mount}/db`], ['1', 'n', '2', 'y']);
+
+    expect([questions, await served('db')]).toEqual([['change', 'write', 'change', 'write'], ['first']]);
+  });
+
+  it("gets the value back that a restore with Vault's own API has rolled back", async () => {
+    const { mount, host, put, served, recoverInTerminal } = await createEngineFixture(node);
+    await put('db', 'old');
+    const body = await readFile(join(host.destination, await host.take()));
+    await put('db', 'new');
+    await host.take();
+    const headers = { 'x-vault-token': node.rootToken };
+    await fetch(`${node.address}/v1/sys/storage/raft/snapshot`, { method: 'POST', headers, body });
+    await node.until('the restore', async () => (await served('db'))[0] === 'old');
+
+    const { code, stderr } = await recoverInTerminal([`${mount}/db`], ['1', 'y']);
+
+    expect([code, await served('db')], stderr).toEqual([0, ['new']]);
+  });
+
   it('stays as it is with --yes, and each printed command recovers its version', async () => {
     const { mount, put, served, recoverWithoutKeys, runPrinted } = await createEngineFixture(node);
     for (const value of ['first', 'second', 'third']) await put('db', value);
@@ -224,6 +288,15 @@ describe('a lost item', () => {
     const { questions } = await recoverInTerminal([`${mount}/db`], ['y']);
 
     expect([questions, await served('db')]).toEqual([['key', 'write'], ['new']]);
+  });
+
+  it('says how much it is about to search', async () => {
+    const { mount, host, recover } = await createEngineFixture(node);
+    for (let count = 0; count < 3; count++) await host.take();
+
+    const { stderr } = await recover(`${mount}/typo`);
+
+    expect(stderr).toMatch(/^searching up to 2 older snapshots \([\d.]+ kB\) for engine-\d+\/typo$/m);
   });
 
   it('is found if it is a policy whose name was written with capitals', async () => {

@@ -48,20 +48,40 @@ describe.each(['--before', '--snapshot'])('a folder with %s', (flag) => {
     ]);
   });
 
-  it('only lists an overwritten secret, with a command that replaces it', async () => {
-    const { mount, host, put, purge, served, recover, runPrinted } = await createEngineFixture(node);
+  async function overwriteTwo() {
+    const fixture = await createEngineFixture(node);
+    const { mount, host, put, purge } = fixture;
     for (const name of ['db', 'api', 'mail']) await put(name, 'old');
     const snapshot = await host.take();
     const state = flag === '--before' ? await now() : snapshot;
     for (const name of ['db', 'api']) await put(name, 'new');
     await purge('mail');
+    return { ...fixture, args: [`${mount}/`, flag, state] };
+  }
 
-    const output = await recover(`${mount}/`, flag, state);
+  it.each([
+    { flags: [], code: 5 },
+    { flags: ['--no-overwrite'], code: 0 },
+  ])('only lists overwritten secrets, with one command that replaces them: %j', async ({ flags, code }) => {
+    const { args, served, recover, runPrinted } = await overwriteTwo();
 
-    expect([output.code, await served('api', 'db', 'mail')]).toEqual([0, ['new', 'new', 'old']]);
-    expect(printedCommands(output)).toHaveLength(2);
+    const output = await recover(...args, ...flags);
+
+    expect([output.code, await served('api', 'db', 'mail')]).toEqual([code, ['new', 'new', 'old']]);
+    expect(output.summary?.at(-1)).toBe('1 secret recovered, 2 still differ from the chosen state');
+    expect(printedCommands(output)).toHaveLength(1);
     expect((await runPrinted(printedCommands(output)[0])).code).toBe(0);
-    expect(await served('api', 'db')).toEqual(['old', 'new']);
+    expect(await served('api', 'db')).toEqual(['old', 'old']);
+  });
+
+  it('succeeds in a dry run, and if the operator declines to replace the values', async () => {
+    const { args, served, recover, recoverInTerminal } = await overwriteTwo();
+
+    const planned = await recover(...args, '--dry-run');
+    const { code, questions } = await recoverInTerminal(args, ['y', 'n']);
+
+    expect([planned.code, code, questions]).toEqual([0, 0, ['key', 'write', 'replace']]);
+    expect(await served('api', 'db', 'mail')).toEqual(['new', 'new', 'old']);
   });
 
   it('only buries a newer deleted version with the command for that secret', async () => {

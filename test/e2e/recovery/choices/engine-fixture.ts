@@ -11,6 +11,7 @@ const QUESTIONS = {
   key: 'Unseal or recovery key',
   change: 'which change?',
   write: 'Write ',
+  replace: 'Also replace ',
   other: '',
 } as const;
 
@@ -90,7 +91,7 @@ function toQuestion(prompt: string): Question {
 
 /** Returns the arguments of each command that ends a fix, in order. */
 export function printedCommands({ problems }: RecoveryOutput): readonly string[] {
-  return problems.flatMap(({ fix }) => /vault-snapshotd (recover .+)$/.exec(fix ?? '')?.[1] ?? []);
+  return problems.flatMap(({ fix }) => /vault-snapshotd (recover [^"]+)"?$/.exec(fix ?? '')?.[1] ?? []);
 }
 
 /** Starts the clock that `readServerTime` reads. */

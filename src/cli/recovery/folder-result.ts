@@ -1,0 +1,76 @@
+// The last lines of `recover` for a folder: what still differs from the chosen state, and how to get it back.
+
+import { type Note, toNote } from '../../base/note.ts';
+import { formatCount } from '../../base/units.ts';
+import { advise, cli, SnapshotError } from '../../errors.ts';
+import { listNames } from '../../monitoring/problems/problem.ts';
+import type { Difference } from '../../recovery/secrets/difference.ts';
+import type { CommandContext } from '../context.ts';
+import { formatOverwriteCommand } from '../format-command.ts';
+import type { Result } from '../result.ts';
+
+/** What it takes to print the operator's command line with other flags. */
+export interface PrintedCommand {
+  readonly context: CommandContext;
+  /** The cluster's name, or an empty string if the configuration has only one cluster. */
+  readonly cluster: string;
+}
+
+/** The states of the items that have nothing to get back. */
+const SETTLED_STATES: readonly Difference['state'][] = ['same', 'newer', 'gone', 'needs a choice'];
+
+/** `recovered` has the paths that were written, or in a dry run, that would be. */
+export function addFolderResult(
+  result: Result,
+  differences: readonly Difference[],
+  recovered: ReadonlySet<string>,
+  command: PrintedCommand,
+): Result {
+  const folders = differences.flatMap(({ folder }) => folder ?? []);
+  if (folders.length === 0) return result;
+  const { flags } = command.context;
+  const items = differences.filter(({ path, folder }) => folder || !path.endsWith('/'));
+  const open = items.filter(({ state }) => !SETTLED_STATES.includes(state));
+  const differingCount = open.filter(({ path }) => !recovered.has(path)).length;
+  const noun = folders.every(({ hasOnlySecrets }) => hasOnlySecrets) ? 'secret' : 'item';
+  const back = formatCount(open.length - differingCount, noun);
+  const counts = flags.dryRun
+    ? `${back} would be recovered, ${differingCount} would still differ`
+    : `${back} recovered, ${differingCount} still ${differingCount === 1 ? 'differs' : 'differ'}`;
+
+  const kept = differences.filter(({ heldBack, write }) => heldBack?.write && !write);
+  const byState = Map.groupBy(kept, ({ folder }) => folder!.state.valueOf());
+  // The refusal of a single deleted secret already has its command.
+  const groups = [...byState.values()].filter((group) => group.length > 1 || !group[0]!.refusal);
+  return {
+    ...result,
+    summary: [...(result.summary ?? []), `${counts} from the chosen state`],
+    problems: [...result.problems, ...groups.map((group) => describeKept(group, command))],
+    ...(!flags.json && { isSummaryLast: true }),
+  };
+}
+
+/** Returns the note with one command for these items, which must have the same chosen state. */
+function describeKept(kept: readonly Difference[], { context, cluster }: PrintedCommand): Note {
+  const paths = [...new Set(kept.map(({ folder }) => folder!.path))];
+  const command = formatOverwriteCommand({ state: kept[0]!.folder!.state, path: paths, cluster }, context);
+  const isSingle = kept.length === 1;
+  const fact = `${formatCount(kept.length, 'value')} ${isSingle ? 'was' : 'were'} not replaced`;
+  const names = listNames(kept.map(({ path }) => path));
+  const advice = advise`to replace ${isSingle ? 'it' : 'all of them'}, run ${cli(command)}`;
+  const note = toNote(undefined, new SnapshotError('refused', `${fact} (${names})`, { advice }));
+  return kept.every(({ isOnlyListed }) => isOnlyListed) ? toWarning(note) : note;
+}
+
+export function toWarning({ code: _, ...note }: Note): Note {
+  return note;
+}
+
+/** Merges the notes that only differ in their subject, for example after Ctrl-C among hundreds of secrets. */
+export function mergeIdenticalNotes(notes: readonly Note[]): readonly Note[] {
+  const groups = Map.groupBy(notes, ({ code, message, fix }) => JSON.stringify([code, message, fix]));
+  return [...groups.values()].map((group) => {
+    const subjects = group.flatMap(({ subject }) => subject ?? []);
+    return subjects.length > 1 ? { ...group[0]!, subject: listNames(subjects) } : group[0]!;
+  });
+}

@@ -214,6 +214,12 @@ export const EXAMPLES: Readonly<Record<string, Example>> = {
     steps: [...fillFolder, purge, { ...purge, name: SIBLING }, { ...purge, name: THIRD }, write],
     runs: [allRecovered],
   },
+  'keeps a value that was written after the purge that the entry names': {
+    goal: 'folder',
+    dialog: { entry: 0, replaces: true },
+    steps: [...fillFolder, purge, writeSibling],
+    runs: [recovered(1)],
+  },
   'undoes the entry for an overwrite although the secret was deleted since': {
     goal: 'folder',
     dialog: { entry: 1, replaces: true },

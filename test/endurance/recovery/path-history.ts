@@ -60,9 +60,9 @@ export class PathHistory {
     return this.#traces.flatMap((trace) => this.versionsAt(trace, name)).at(-1);
   }
 
-  /** Returns the moments after this one that have left a trace. */
+  /** Returns the snapshots after this moment, and the present. */
   listTracesAfter({ index }: Moment): readonly Moment[] {
-    return this.#traces.filter((trace) => trace.index > index);
+    return [...this.#model.snapshots.filter((snapshot) => snapshot.index > index), this.#traces.at(-1)!];
   }
 
   /** Returns the last moment with the engine that has left a trace. */

@@ -101,7 +101,7 @@ function renderFix(label: string, fix: Advice, { width, configFlag }: Screen): r
   return wrapText(label, toOneLineParts(editOwnCommands(fix, addConfig)), width);
 }
 
-function renderResult({ summary = [], problems, ...table }: Result, screen: Screen, now: Date): string {
+function renderResult({ summary = [], isSummaryLast, problems, ...table }: Result, screen: Screen, now: Date): string {
   const { width, paint } = screen;
   const notes = problems.map((note) => renderNote(note, screen, now));
   const sections = [
@@ -110,6 +110,7 @@ function renderResult({ summary = [], problems, ...table }: Result, screen: Scre
     // Wrapped notes are paragraphs, which need an empty line between them.
     ...(width === UNLIMITED_WIDTH ? [notes.flat()] : notes),
   ];
+  if (isSummaryLast) sections.push(sections.shift()!);
   const texts = sections.filter((lines) => lines.length > 0).map((lines) => lines.join('\n'));
   return `${texts.join('\n\n') || 'nothing to do'}\n`;
 }

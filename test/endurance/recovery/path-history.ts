@@ -60,6 +60,11 @@ export class PathHistory {
     return this.#traces.flatMap((trace) => this.versionsAt(trace, name)).at(-1);
   }
 
+  /** Returns the snapshots after this moment, and the present. */
+  listTracesAfter({ index }: Moment): readonly Moment[] {
+    return [...this.#model.snapshots.filter((snapshot) => snapshot.index > index), this.#traces.at(-1)!];
+  }
+
   /** Returns the last moment with the engine that has left a trace. */
   findLastWithEngine(): Moment | undefined {
     return this.#traces.findLast((trace) => this.engineAt(trace));

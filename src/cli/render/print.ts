@@ -101,7 +101,11 @@ function renderFix(label: string, fix: Advice, { width, configFlag }: Screen): r
   return wrapText(label, toOneLineParts(editOwnCommands(fix, addConfig)), width);
 }
 
-function renderResult({ summary = [], isSummaryLast, problems, ...table }: Result, screen: Screen, now: Date): string {
+function renderResult(
+  { summary = [], isSummaryLast, problems, ...table }: Result,
+  screen: Screen,
+  now: Date,
+): string {
   const { width, paint } = screen;
   const notes = problems.map((note) => renderNote(note, screen, now));
   const sections = [

@@ -57,9 +57,19 @@ function describeKept(kept: readonly Difference[], { context, cluster }: Printed
   const isSingle = kept.length === 1;
   const fact = `${formatCount(kept.length, 'value')} ${isSingle ? 'was' : 'were'} not replaced`;
   const names = listNames(kept.map(({ path }) => path));
-  const advice = advise`to replace ${isSingle ? 'it' : 'all of them'}, run ${cli(command)}`;
+  const advice = advise`${describePurpose(kept)}, run ${cli(command)}`;
   const note = toNote(undefined, new SnapshotError('refused', `${fact} (${names})`, { advice }));
   return kept.every(({ isOnlyListed }) => isOnlyListed) ? toWarning(note) : note;
+}
+
+/** A value that the choice does not cover was probably changed on purpose, such as a rotated password. */
+function describePurpose(kept: readonly Difference[]): string {
+  const otherCount = kept.filter(({ heldBack }) => !heldBack?.isCovered).length;
+  if (otherCount === 0) return `to replace ${kept.length === 1 ? 'it' : 'all of them'}`;
+  if (otherCount < kept.length) return `to replace all of them, including ${otherCount} from other changes`;
+  return otherCount === 1
+    ? 'nothing, unless that change was a mistake, too. To undo it'
+    : 'nothing, unless those changes were mistakes, too. To undo them';
 }
 
 export function toWarning({ code: _, ...note }: Note): Note {

@@ -97,7 +97,8 @@ async function askAgain(
   if (rejected.length === known.keys.length || rejected.length < needed) return undefined;
   printNotice(
     `These keys do not open ${snapshot.name}. One might be mistyped, or a rekey might have changed them. ` +
-      'Enter all of them again, or press Enter to continue anyway.',
+      'Enter all of them again. If you only press Enter, the command keeps these keys, ' +
+      'and cannot decrypt this snapshot.',
     context.host,
   );
   const firstSet = await askForKeySet(context, threshold, 'ends');

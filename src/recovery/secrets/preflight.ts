@@ -1,11 +1,16 @@
 // Key holders are hard to gather, so a recovery checks everything that it can before they type their keys.
 // The recovery repeats most of these checks later, when it knows what the snapshot contains.
 
+import { guideLink } from '../../base/guide.ts';
 import { writeAuditLog } from '../../base/host-log.ts';
 import { requireKnownContents } from '../../core/snapshot/archive/unknown-contents.ts';
 import { type EngineKind, findEngineKind } from '../../core/snapshot/engine-kind.ts';
-import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
+import { readMount } from '../../core/vault/kv-access.ts';
+import { advise, ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
+import type { SnapshotSelector } from '../../selection/candidates.ts';
+import type { SelectionContext } from '../../selection/context.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
+import { readTimeline } from '../../selection/read-timeline.ts';
 import type { Timeline } from '../../selection/timeline.ts';
 import type { Recovery } from '../recovery.ts';
 import { requireRecoveryKeys } from '../recovery-keys.ts';
@@ -70,7 +75,9 @@ export async function checkEngine(
   snapshot: Snapshot,
   timeline: Timeline,
 ): Promise<void> {
-  const kind = path.startsWith('auth/') ? 'other' : await findRecordedKind(recovery, live, path, timeline);
+  const kind = path.startsWith('auth/')
+    ? 'other'
+    : await findRecordedKind(recovery, live, path, timeline, await readEnabledMounts(live, path));
   if (kind === 'KV or transit') return;
   try {
     await requireRawAccess(live, path);
@@ -86,18 +93,40 @@ export async function checkEngine(
 }
 
 /**
+ * Throws if the manifests show that a path which the token cannot see was an engine that needs sys/raw. To a
+ * token that cannot list the engines, a disabled engine looks like a mistyped path.
+ */
+export async function refuseHiddenEngine(
+  context: SelectionContext,
+  live: LiveCluster,
+  path: string,
+  selector: SnapshotSelector,
+): Promise<void> {
+  const { signal } = context;
+  if (await ignoreFailure(readMount(live, path), signal)) return;
+  const timeline = await ignoreFailure(readTimeline(context, selector), signal);
+  const kind = timeline && (await ignoreFailure(findRecordedKind(context, live, path, timeline, {}), signal));
+  if (kind !== 'other') return;
+  throw new SnapshotError('vault_denied', 'needs sys/raw, and a token that can use it', {
+    subject: path,
+    advice: advise`enable sys/raw, then run this again with a root token: see
+        ${guideLink('docs/recover.md#engines-that-need-sysraw')}`,
+  });
+}
+
+/**
  * Returns what the manifests know about the type of a disabled engine, and throws if they show that the path is
  * only a folder in one. Reading them needs no unseal keys. A manifest only has the paths of the engines if the
  * daemon was allowed to read `sys/mounts`.
  */
 async function findRecordedKind(
-  recovery: Recovery,
+  { signal }: SelectionContext,
   live: LiveCluster,
   path: string,
   timeline: Timeline,
+  enabledMounts: Awaited<ReturnType<typeof readEnabledMounts>>,
 ): Promise<EngineKind> {
-  const { signal } = recovery;
-  const enabledUuids = new Set(Object.values(await readEnabledMounts(live, path)).map(({ uuid }) => uuid));
+  const enabledUuids = new Set(Object.values(enabledMounts).map(({ uuid }) => uuid));
   const namespace = withNamespace(live, '');
   let outerPath: string | undefined;
   for (const { readManifests } of timeline.entries.flatMap(({ candidates }) => candidates)) {

@@ -5,7 +5,7 @@ import { type Dialog, TARGET } from './history.ts';
 export class Operator {
   /** The secrets that the last chosen entry names. It is undefined until the command shows a list. */
   named: readonly string[] | undefined;
-  /** The answer to "Also replace". It is undefined if the command has not asked that for this entry. */
+  /** Whether to replace values. It is undefined if the command has not asked that for this entry. */
   overwrite: boolean | undefined;
   readonly #dialog: Dialog;
   readonly #folder: string | undefined;
@@ -22,7 +22,7 @@ export class Operator {
     if (question.includes('which change?')) return this.#choose(screen, question);
     const isRightEntry = this.#step !== 'wrong entry';
     if (question.startsWith('Write ')) return isRightEntry ? 'y' : 'n';
-    if (!question.startsWith('Also replace ')) return 'n';
+    if (!/^(Also replace|Replace) th/.test(question)) return 'n';
     this.overwrite = isRightEntry && this.#dialog.replaces;
     return this.overwrite ? 'y' : 'n';
   }

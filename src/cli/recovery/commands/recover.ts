@@ -6,7 +6,7 @@ import { type Note, toNote } from '../../../base/note.ts';
 import { formatCount, formatTime } from '../../../base/units.ts';
 import type { ManualSnapshot } from '../../../core/snapshot/manifest.ts';
 import { isSafeName } from '../../../core/vault/http/request-path.ts';
-import { advise, cli, SnapshotError, toSnapshotError } from '../../../errors.ts';
+import { advise, cli, hasCode, SnapshotError, toSnapshotError } from '../../../errors.ts';
 import { listNames } from '../../../monitoring/problems/problem.ts';
 import { matchesWantedPath } from '../../../recovery/barrier/secret-reader.ts';
 import { withTemporaryKit } from '../../../recovery/make-kit.ts';
@@ -15,7 +15,12 @@ import { checkRequest } from '../../../recovery/secrets/check-request.ts';
 import type { Difference, RecoveryRequest } from '../../../recovery/secrets/difference.ts';
 import { LeaderConnection } from '../../../recovery/secrets/leader-connection.ts';
 import { createCanList, type LiveCluster, withNamespace } from '../../../recovery/secrets/live-cluster.ts';
-import { checkEngine, checkWritePermission, getKeysToDecrypt } from '../../../recovery/secrets/preflight.ts';
+import {
+  checkEngine,
+  checkWritePermission,
+  getKeysToDecrypt,
+  refuseHiddenEngine,
+} from '../../../recovery/secrets/preflight.ts';
 import {
   findScope,
   needsSavedState,
@@ -48,6 +53,7 @@ import { requestSnapshot } from '../../daemon-client/ask-daemon.ts';
 import { confirm } from '../../prompts.ts';
 import { printNotice, printPlan } from '../../render/print.ts';
 import type { Result, Row } from '../../result.ts';
+import { withSelection } from '../../selection.ts';
 import { ChangeDialog, type PlanOutcome } from '../choose-change.ts';
 import { addFolderResult, mergeIdenticalNotes, type PrintedCommand, toWarning } from '../folder-result.ts';
 import { askForNewToken, confirmCluster, readOperatorToken } from '../live-prompts.ts';
@@ -118,7 +124,16 @@ interface SnapshotSearch {
 
 async function recover(command: RecoverCommand): Promise<Result> {
   const { loaded, requests, leader, context } = command;
-  const scope = await leader.withLeader((live) => findScope(live, requests));
+  const scope = await leader.withLeader((live) =>
+    findScope(live, requests).catch(async (error: unknown) => {
+      const path = hasCode(error, 'not_found') ? toSnapshotError(error).subject : undefined;
+      if (path?.endsWith('/'))
+        await withSelection(loaded, context, (selection) =>
+          refuseHiddenEngine(selection, live, path, context.flags),
+        );
+      throw error;
+    }),
+  );
   return await withRecovery(loaded, context, 'ask', async (offline) => {
     const dialog = offline.confirm && !context.flags.confirm ? new ChangeDialog(context) : undefined;
     const lists: Planner['lists'] = new Map();
@@ -246,13 +261,19 @@ async function confirmAndWrite(
   const hasEngines = plan.toWrite.some(({ engineSnapshot }) => engineSnapshot);
   const isConfirmedByFlag = hasEngines ? flags.confirm : flags.yes;
   if (!isConfirmedByFlag) printPlan(describePreview(plan, toAsk), host);
+  const hasTwoQuestions = plan.toWrite.length > 0 && toAsk.length > 0;
+  if (hasTwoQuestions)
+    host.err(
+      `\nTwo questions follow. The second is about replacing ${formatCount(toAsk.length, 'value')}.\n`,
+    );
   const items = `${formatCount(plan.toWrite.length, 'item')} to ${live.server.address}`;
   if (hasEngines)
     await confirmCluster(`This writes ${items}.`, await live.server.describe(), recovery, context);
   else if (plan.toWrite.length > 0 && !flags.yes && !(await confirm(`\nWrite ${items}?`, context)))
     return { kind: 'declined' };
 
-  if (toAsk.length > 0) plan = toPlan(found, requests, await askToReplace(toAsk, context));
+  const verb = hasTwoQuestions ? 'Also replace' : 'Replace';
+  if (toAsk.length > 0) plan = toPlan(found, requests, await askToReplace(toAsk, verb, context));
   const { toWrite } = plan;
   if (toWrite.length === 0) return { kind: 'values kept', result: describeResult(plan, new Map(), command) };
   if (!needsSavedState(toWrite))
@@ -267,11 +288,15 @@ async function confirmAndWrite(
   };
 }
 
-async function askToReplace(items: readonly Difference[], context: CommandContext): Promise<OverwriteAnswer> {
+async function askToReplace(
+  items: readonly Difference[],
+  verb: string,
+  context: CommandContext,
+): Promise<OverwriteAnswer> {
   context.host.err('\n');
   printNotice(`Changed since the chosen state: ${listNames(items.map(({ path }) => path))}`, context.host);
   const values = items.length === 1 ? 'this value' : `these ${items.length} values`;
-  return (await confirm(`Also replace ${values}?`, context)) ? 'replace' : 'keep';
+  return (await confirm(`${verb} ${values}?`, context)) ? 'replace' : 'keep';
 }
 
 function withLiveCluster(recovery: Recovery, live: LiveCluster): Recovery {
@@ -522,14 +547,12 @@ function describeDifferences(
   };
 }
 
-/** Says what a time means for an item whose changes have no recorded time. */
-function explainTime({ asOf, state, version }: Difference): readonly string[] {
+/** Says which snapshot's state is used for an item whose changes have no recorded time. */
+function explainTime({ asOf, takenAt, state, version }: Difference): readonly string[] {
   const isRecorded = version !== undefined && state !== 'missing' && state !== 'destroyed';
   if (!asOf || isRecorded || state instanceof SnapshotError) return [];
-  const changes = version ? 'when a secret is purged or destroyed' : 'when this changes';
-  return [
-    `Vault does not record ${changes}, so the time means the last snapshot before it: ${formatTime(asOf)}`,
-  ];
+  if (!version) return [`using the state in the snapshot from ${formatTime(asOf)}`];
+  return [`purged or destroyed secrets: using the snapshot from ${formatTime(takenAt ?? asOf)}`];
 }
 
 /** Returns the row of an item. `outcome` is undefined for an item that is not written. */

@@ -5,7 +5,7 @@ import { guideLink } from '../../../base/guide.ts';
 import { poll } from '../../../base/time/clock.ts';
 import { SNAPSHOT_API_PATH } from '../../../core/vault/errors.ts';
 import { getData } from '../../../core/vault/kv-access.ts';
-import { advise, quotedCommand, SnapshotError } from '../../../errors.ts';
+import { advise, SnapshotError } from '../../../errors.ts';
 import { hasSteppedDown } from '../leader-connection.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { readCapabilities } from '../read-capabilities.ts';
@@ -40,8 +40,8 @@ export async function requireRawAccess(live: LiveCluster, path: string): Promise
   await poll(async () => (await hasSteppedDown(server)) || undefined, STEP_DOWN_POLL, server.signal);
   throw new SnapshotError('refused', `needs sys/raw, which is disabled on the leader, ${server.address}`, {
     subject: path,
-    advice: advise`set "raw_storage_endpoint = true" on the standbys, then run
-        ${quotedCommand(`${live.program} operator step-down`)}: see ${guideLink('docs/recover.md')}`,
+    advice: advise`set "raw_storage_endpoint = true" on each node and restart it, the leader last: see
+        ${guideLink('docs/recover.md#engines-that-need-sysraw')}`,
   });
 }
 

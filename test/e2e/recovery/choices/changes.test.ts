@@ -52,6 +52,7 @@ describe('a folder', () => {
     const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['o', '12', 'y']);
 
     expect([code, questions], stderr).toEqual([0, ['key', 'change', 'change', 'replace']]);
+    expect(stderr).toContain('\nReplace this value? [y/N]');
     expect(stderr).toMatch(/\[1-10, o for older ones, .*\[1-12, q to quit\]/s);
     expect(await served('db')).toEqual(['value 0']);
   });
@@ -82,6 +83,8 @@ describe('a folder', () => {
     ]);
     expect(await served('api', 'db', 'lost', 'rotated')).toEqual(['old', 'old', 'old', 'new']);
     expect(output.stderr).toContain(`${mount}/api, ${mount}/db\nAlso replace these 2 values? [y/N]`);
+    expect(output.stderr).toMatch(/The second is about replacing 2 values\.\n\nWrite 1 item to /);
+    expect(output.problems.at(-1)?.fix).toMatch(/^nothing, unless that change was a mistake, too\. /);
     expect(output.stderr).toContain(`current state saved: ${host.destination}`);
     expect(output.summary?.at(-1)).toBe('3 secrets recovered, 1 still differs from the chosen state');
   });

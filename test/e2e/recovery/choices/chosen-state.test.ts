@@ -177,7 +177,7 @@ describe('a time between two snapshots', () => {
     await recover(`${mount}/db`, '--before', time);
 
     expect(await served('db')).toEqual(['first']);
-    expect(plan.summary).toContainEqual(expect.stringContaining('last snapshot before'));
+    expect(plan.summary).toContainEqual(expect.stringMatching(/^using the state in the snapshot from 2/));
   });
 
   it('needs a choice if the later snapshot is damaged', async () => {

@@ -8,11 +8,11 @@ import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
 /** The questions of `recover`, each with a part of its prompt. */
 const QUESTIONS = {
-  key: 'Unseal or recovery key',
-  change: 'which change?',
-  write: 'Write ',
-  replace: 'Also replace ',
-  other: '',
+  key: /Unseal or recovery key/,
+  change: /which change\?/,
+  write: /Write /,
+  replace: /(Also replace|Replace) th/,
+  other: /^/,
 } as const;
 
 type Question = keyof typeof QUESTIONS;
@@ -86,7 +86,7 @@ export async function createEngineFixture(node: VaultNode, type: 'kv-v2' | 'kv' 
 }
 
 function toQuestion(prompt: string): Question {
-  return (Object.keys(QUESTIONS) as Question[]).find((question) => prompt.includes(QUESTIONS[question]))!;
+  return (Object.keys(QUESTIONS) as Question[]).find((question) => QUESTIONS[question].test(prompt))!;
 }
 
 /** Returns the arguments of each command that ends a fix, in order. */

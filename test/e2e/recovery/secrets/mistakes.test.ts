@@ -158,8 +158,28 @@ describe('a disabled engine', () => {
       const { code, problems, stderr } = await runInTerminal(host, args, keys);
       expect(stderr).not.toMatch(/recovery key|KV or transit/);
       expect([code, problems[0]?.message]).toEqual([5, expect.stringContaining('needs sys/raw')]);
+      expect(problems[0]?.fix).toMatch(/restart.*recover\.md#engines-that-need-sysraw/);
     }
     expect(alert.fix).toMatch(/^to get the secrets back, enable sys\/raw for pki\//);
+  });
+
+  it('says that it needs sys/raw and another token, if the token cannot list the engines', async () => {
+    const { host, alert } = await disablePki();
+    const [command] = /(?<="vault-snapshotd )recover [^"]+/.exec(alert.fix)!;
+    const token = await createToken(node, {}, 'path "secret/*" { capabilities = ["read"] }');
+
+    for (const args of [command.split(' '), ['recover', 'pki/']])
+      expect((await runInTerminal(host, args, keys, token)).problems).toMatchObject([
+        {
+          code: 'vault_denied',
+          message: expect.stringMatching(/^pki\/: needs sys\/raw, and a token that can use it/),
+          fix: expect.stringContaining('root token'),
+        },
+      ]);
+    for (const path of ['pik/', 'kv/', 'kv/team/'])
+      expect((await runInTerminal(host, ['recover', path], keys, token)).problems).toMatchObject([
+        { code: 'not_found', fix: expect.stringContaining('check the path') },
+      ]);
   });
 
   it('has the same count in the alert, in diff and in recover', async () => {

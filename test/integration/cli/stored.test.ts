@@ -527,6 +527,26 @@ describe('report', () => {
     });
   });
 
+  it('mentions missing and damaged snapshots, and still succeeds', async () => {
+    const settings = { addr: (await startFakeLeader()).address };
+    const fixture = await createCliFixture({ destinations: ['a', 'b'], settings });
+    for (const hours of [2, 1, 0]) await fixture.put(hours);
+    // This writes the catalogs, which expect the snapshots from now on.
+    await fixture.call(['prune']);
+    await rm(join(fixture.folderOf('a'), nameHoursAgo(1)));
+    await truncate(join(fixture.folderOf('b'), nameHoursAgo(2)), 10);
+    expect((await runJson(fixture, 'list')).problems).toHaveLength(2);
+
+    const { code, stdout } = await fixture.call(['report']);
+
+    expect(stdout).toContain('a: 1 snapshot is missing');
+    expect(stdout).toContain('b: 1 damaged snapshot');
+    expect(code).toBe(0);
+    expect((await runJson(fixture, 'report', '--destination', 'a')).problems).toMatchObject([
+      { destination: 'a' },
+    ]);
+  });
+
   it('names each cluster in its heading', async () => {
     const fixture = await createCliFixture({ destinations: ['bank', 'shop'] });
     for (const name of ['bank', 'shop']) await fixture.configureCluster(name, { addr: `http://${name}:1` });

@@ -174,9 +174,13 @@ function judgeEntry(
     const traces = path.listTracesAfter(moment).slice(0, canFail ? undefined : 1);
     return traced && traces.some((trace) => path.servedAt(trace, name)?.value !== traced.value);
   };
+  // An obstacle can keep a named secret away, but it is no excuse for those that were written.
   const isExcused = canFail && observation.code !== 0;
+  const isWritten = (name: string) =>
+    !isDeepStrictEqual(toServed(model.engines)[model.mount]?.[name], observation.served[model.mount]?.[name]);
+  const names = isExcused ? request.named!.filter(isWritten) : request.named!;
   const verdicts = model.moments
-    .filter((moment) => isExcused || request.named!.every((name) => precedesLoss(moment, name)))
+    .filter((moment) => names.every((name) => precedesLoss(moment, name)))
     .map((moment) => judgeRecovery(model, path, { ...request, moment }, observation, canFail));
   return (
     verdicts.sort((a, b) => a.length - b.length)[0] ?? ['no single time undoes all that the entry names']
@@ -210,7 +214,13 @@ function judgeRecovery(
   // In a folder, a secret that cannot come back is no excuse for the others.
   const isFolderPlanned = request.goal === 'folder' && !canFail && !hasNoSnapshot && !hasNothing;
   const isDue = (target: Target) => code === 0 || (isFolderPlanned && !isBlocked(target));
-  const hasNextStep = hasPrintedCommand || (request.goal === 'folder' && pointsToVersions);
+  // The list of versions is the next step for a lost value. One that only lacks an answer needs its command.
+  const lacksAnswer = (target: Target) =>
+    isBlocked(target) &&
+    target.traced?.value === target.actual?.value &&
+    !path.isLost(target.name, target.traced!);
+  const needsCommand = request.goal !== 'folder' || (isFolderPlanned && targets.some(lacksAnswer));
+  const hasNextStep = hasPrintedCommand || (pointsToVersions && !needsCommand);
   return [
     ...targets.flatMap((target) => judgeSecret(model, request, target, observation, isDue(target))),
     ...listViolations({

@@ -518,9 +518,12 @@ describe('report', () => {
     expect(await showTable(fixture, 'report')).toEqual([
       'AT  EVENT  DURATION  RESULT',
       'TIME  restore drill  9 s  accepted, not opened',
+      '  snapshot of TIME',
       '  on vault-1 (node of the cluster)',
       'TIME  no snapshots  5 h  until TIME',
-      'TIME  restore drill  9 s  restored and read, on drills-1',
+      'TIME  restore drill  9 s  restored and read',
+      '  snapshot of TIME',
+      '  on drills-1',
     ]);
     expect(await runJson(fixture, 'report')).toMatchObject({
       summary: [expect.stringMatching(/^since .*: 1 restored snapshot, 1 gap between snapshots$/)],

@@ -21,7 +21,7 @@ import type { Limitation } from '../core/storage/contract.ts';
 import { suggestWriteOnly } from '../core/storage/errors.ts';
 import { type ProbeResult, probe } from '../core/storage/probe.ts';
 import { messageWithoutLocation, probeName } from '../core/storage/probe-files.ts';
-import { SnapshotError, toExpectedError } from '../errors.ts';
+import { type Advice, advise, SnapshotError, toExpectedError } from '../errors.ts';
 import type { CheckResult } from './check-vault.ts';
 import type { ProofLine } from './proofs/proof-line.ts';
 import { proveSafeguards } from './proofs/prove.ts';
@@ -139,13 +139,13 @@ function describeReading(
   { isUnreadable }: ProbeResult,
   readError: SnapshotError | undefined,
 ): readonly ProofLine[] {
-  const note = (reason: string): readonly ProofLine[] => {
-    const detail = staticName === undefined ? describeUnreadableCatalog(reason, retain) : reason;
-    return [{ subject: 'read', result: 'note', detail }];
+  const note = (reason: string, advice?: Advice): readonly ProofLine[] => {
+    const fact = staticName === undefined ? describeUnreadableCatalog(reason, retain) : reason;
+    return [{ subject: 'read', result: 'note', detail: advice ? advise`${fact}: ${advice}` : fact }];
   };
   if (isWriteOnly) return [];
   if (isUnreadable) return note(`cannot read or verify snapshots without ${storage.readPermission}`);
-  return readError ? note(`${readError.fact}: ${readError.advice}`) : [];
+  return readError ? note(readError.fact, readError.parts.advice) : [];
 }
 
 function describeAccess(destination: Destination, access: ProbeResult): readonly ProofLine[] {
@@ -197,5 +197,5 @@ function describeOverwrite({ overwrite }: ProbeResult): ProofLine {
 }
 
 function describeLimitation({ subject, message, advice }: Limitation): ProofLine {
-  return { subject, result: 'note', detail: `${message}: ${advice}` };
+  return { subject, result: 'note', detail: advise`${message}: ${advice}` };
 }

@@ -14,7 +14,7 @@ import {
   measureSpool,
 } from '../core/cluster/space/measure-space.ts';
 import { findLackOfSpace, GROWTH_FACTOR, neededBytes, type Space } from '../core/storage/disk-space.ts';
-import { SnapshotError, toExpectedError } from '../errors.ts';
+import { advise, SnapshotError, toExpectedError } from '../errors.ts';
 import type { CheckResult } from './check-vault.ts';
 
 type Verdict = Omit<CheckResult, 'check' | 'proof'>;
@@ -94,6 +94,6 @@ function judgeDestination(
   };
 }
 
-function toWarning({ fact, advice }: SnapshotError): Verdict {
-  return { result: 'note', detail: `${fact}: ${advice}` };
+function toWarning({ fact, parts }: SnapshotError): Verdict {
+  return { result: 'note', detail: advise`${fact}: ${parts.advice}` };
 }

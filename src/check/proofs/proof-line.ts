@@ -12,7 +12,7 @@ export interface ProofLine {
    * possible. A `note` describes a limitation of a destination that works. Only `FAIL` changes the exit code.
    */
   readonly result: 'ok' | 'FAIL' | 'skipped' | 'note';
-  readonly detail: string;
+  readonly detail: Advice;
   /** The error with its fix. Every `FAIL` has one. */
   readonly error?: SnapshotError;
 }

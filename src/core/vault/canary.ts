@@ -8,6 +8,7 @@
 import * as v from 'valibot';
 import type { Fields } from '../../base/fields.ts';
 import { Count, JsonObject, Timestamp, tryParse } from '../../base/schema.ts';
+import { toShellWord } from '../../base/text/shell-word.ts';
 import { type Advice, advise, hasCode, policyRule, quotedCommand } from '../../errors.ts';
 import type { Manifest } from '../snapshot/manifest.ts';
 import { HostName, Id } from '../snapshot/record-fields.ts';
@@ -32,7 +33,7 @@ export async function locateCanary(
 ): Promise<{ readonly version: 1 | 2; readonly path: string }> {
   const { mount, path, namespace } = canary;
   const engine = await readMount({ ask: request, namespace }, `${mount}/${path}`).catch((error: unknown) => {
-    const enable = advise`run ${quotedCommand(`vault secrets enable -path=${mount} -version=2 kv`)} (for
+    const enable = advise`run ${quotedCommand(`vault secrets enable -path=${toShellWord(mount)} -version=2 kv`)} (for
         OpenBao, use "bao") if there is no ${mount}/`;
     const policy = formatCanaryPolicy(canary, `${mount}/data/${path}`);
     throw explainWriteDenial(error, canary, advise`${enable}, and add this to the token's policy: ${policy}`);

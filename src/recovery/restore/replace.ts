@@ -7,6 +7,7 @@
 // cluster has now.
 
 import { Secret } from '../../base/secret.ts';
+import { toShellWord } from '../../base/text/shell-word.ts';
 import { pause, systemClock, trackDuration } from '../../base/time/clock.ts';
 import { MINUTE_MS } from '../../base/units.ts';
 import type { Manifest } from '../../core/snapshot/manifest.ts';
@@ -291,7 +292,7 @@ function explainUnknownState(
   return error.reworded({
     fact: `${error.fact}; ${server.address} has either its old state or the restored one`,
     advice: advise`unseal it if it is sealed, then run
-        ${quotedCommand(`${program} token lookup -accessor ${accessor}`)}: only the old state contains this
+        ${quotedCommand(`${program} token lookup -accessor ${toShellWord(accessor)}`)}: only the old state contains this
         token. If it is gone, run ${cli('snapshot')}`,
   });
 }

@@ -1,3 +1,4 @@
+import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatTime } from '../../../base/units.ts';
 import { unsafeNameError } from '../../../core/vault/http/request-path.ts';
 import { type Advice, advise, cli, quotedCommand } from '../../../errors.ts';
@@ -55,7 +56,7 @@ function describeLostChanges(
   }
 
   const leases = caveat('its leases stay revoked', 'let clients request new credentials');
-  const rotate = advise`run ${quotedCommand(`${program} write -f ${path}rotate-role/NAME`)} for each
+  const rotate = advise`run ${quotedCommand(`${program} write -f ${toShellWord(`${path}rotate-role/NAME`)}`)} for each
       static role. Reset a root password by hand`;
   const passwords = caveat(`passwords that Vault rotated ${since} are outdated`, rotate);
   return type === 'database' ? [lostChanges, leases, passwords] : [lostChanges, leases];

@@ -68,7 +68,7 @@ export function parseEnginePath(path: string) {
 }
 
 export function insideEngineError(path: string, engine: string): SnapshotError {
-  const advice = advise`recover all of it with ${cli(`recover ${engine}`)}`;
+  const advice = advise`recover all of it with ${cli(`recover ${toShellWord(engine)}`)}`;
   return new SnapshotError('refused', `is inside the disabled engine ${engine}`, { subject: path, advice });
 }
 

@@ -49,17 +49,20 @@ export class ChangeDialog {
     return choice;
   };
 
-  /** Decides whether the operator chooses again after this plan. */
-  returnsToList(outcome: PlanOutcome): boolean {
+  /**
+   * Clears the choices for this plan, and returns the next step. If the operator chooses again because there was
+   * nothing to write, this prints that result first.
+   */
+  endRound(outcome: PlanOutcome): 'choose again' | 'done' {
     const choices = this.#choices.splice(0).join();
-    if (choices === '' || outcome.kind === 'finished') return false;
+    if (choices === '' || outcome.kind === 'finished') return 'done';
     if (outcome.kind === 'nothing to write') {
       // A failure has its own next step, and choosing the same again shows that it was no slip.
-      if (exitCodeOf(outcome.result) !== 0 || choices === this.#previous?.choices) return false;
+      if (exitCodeOf(outcome.result) !== 0 || choices === this.#previous?.choices) return 'done';
       printPlan(outcome.result, this.#context.host);
     }
     this.#previous = { choices, outcome };
-    return true;
+    return 'choose again';
   }
 
   async #ask(changes: readonly PathChange[], mightHaveOlder: boolean): Promise<PathChange | 'older'> {

@@ -17,7 +17,7 @@ export interface PrintedCommand {
 }
 
 /** The states of the items that have nothing to get back. */
-const SETTLED_STATES: readonly Difference['state'][] = ['same', 'newer', 'gone', 'needs a choice'];
+const SETTLED_STATES: readonly Difference['state'][] = ['same', 'newer', 'gone'];
 
 /** `recovered` has the paths that were written, or in a dry run, that would be. */
 export function addFolderResult(
@@ -29,14 +29,23 @@ export function addFolderResult(
   const folders = differences.flatMap(({ folder }) => folder ?? []);
   if (folders.length === 0) return result;
   const { flags } = command.context;
-  const items = differences.filter(({ path, folder }) => folder || !path.endsWith('/'));
-  const open = items.filter(({ state }) => !SETTLED_STATES.includes(state));
+  const items = differences.filter(isCountable);
+  // Nobody can get an expired item back, so in a folder, it neither differs nor makes the command fail.
+  const isExpired = ({ state, folder }: Difference) => state === 'expired' && folder !== undefined;
+  const expiredCount = items.filter(isExpired).length;
+  const open = items.filter((item) => !SETTLED_STATES.includes(item.state) && !isExpired(item));
   const differingCount = open.filter(({ path }) => !recovered.has(path)).length;
   const noun = folders.every(({ hasOnlySecrets }) => hasOnlySecrets) ? 'secret' : 'item';
   const back = formatCount(open.length - differingCount, noun);
+  const expired = expiredCount > 0 ? `${expiredCount} expired, ` : '';
   const counts = flags.dryRun
-    ? `${back} would be recovered, ${differingCount} would still differ`
-    : `${back} recovered, ${differingCount} still ${differingCount === 1 ? 'differs' : 'differ'}`;
+    ? `${back} would be recovered, ${expired}${differingCount} would still differ`
+    : `${back} recovered, ${expired}${differingCount} still ${differingCount === 1 ? 'differs' : 'differ'}`;
+  const failedPaths = differences
+    .filter((item) => !isCountable(item) && item.state !== 'same' && !recovered.has(item.path))
+    .map(({ path }) => path);
+  const failures =
+    failedPaths.length > 0 ? `not recovered: ${listNames(failedPaths)}. Apart from that, ` : '';
 
   const kept = differences.filter(({ heldBack, write }) => heldBack?.write && !write);
   const byState = Map.groupBy(kept, ({ folder }) => folder!.state.valueOf());
@@ -44,10 +53,15 @@ export function addFolderResult(
   const groups = [...byState.values()].filter((group) => group.length > 1 || !group[0]!.refusal);
   return {
     ...result,
-    summary: [...(result.summary ?? []), `${counts} from the chosen state`],
+    summary: [...(result.summary ?? []), `${failures}${counts} from the chosen state`],
     problems: [...result.problems, ...groups.map((group) => describeKept(group, command))],
     ...(!flags.json && { isSummaryLast: true }),
   };
+}
+
+/** A whole folder or engine stands for an unknown number of items, and without a choice, nothing was compared. */
+function isCountable({ path, folder, state }: Difference): boolean {
+  return folder !== undefined || (!path.endsWith('/') && state !== 'needs a choice');
 }
 
 /** Returns the note with one command for these items, which must have the same chosen state. */
@@ -59,7 +73,7 @@ function describeKept(kept: readonly Difference[], { context, cluster }: Printed
   const names = listNames(kept.map(({ path }) => path));
   const advice = advise`to replace ${isSingle ? 'it' : 'all of them'}, run ${cli(command)}`;
   const note = toNote(undefined, new SnapshotError('refused', `${fact} (${names})`, { advice }));
-  return kept.every(({ isOnlyListed }) => isOnlyListed) ? toWarning(note) : note;
+  return kept.every(({ hasOnlyWarnings }) => hasOnlyWarnings) ? toWarning(note) : note;
 }
 
 export function toWarning({ code: _, ...note }: Note): Note {

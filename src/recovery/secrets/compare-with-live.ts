@@ -47,9 +47,9 @@ export async function compareWithLive(
   const store = await kv.requireEngine(live, targetPath);
   const sourceStore = path === targetPath ? store : await kv.requireEngine(live, path);
   const fullPath = withNamespace(live, path);
-  let lifetime: Promise<kv.EngineLifetime> | undefined;
-  const readLifetime = () => (lifetime ??= kv.readEngineLifetime(store));
-  const comparison = { live, store, takenAt, isNamed: !path.endsWith('/'), readLifetime };
+  let config: Promise<kv.EngineConfig> | undefined;
+  const readConfig = () => (config ??= kv.readEngineConfig(store));
+  const comparison = { live, store, takenAt, isNamed: !path.endsWith('/'), readConfig };
   if (comparison.isNamed) return [await compareItem(request, secrets.get(fullPath), comparison)];
 
   const entries = [...secrets].filter(([name]) => name.startsWith(fullPath));
@@ -83,7 +83,7 @@ interface Comparison {
   /** Whether the operator has named the item, and not only its folder. */
   readonly isNamed: boolean;
   /** Asks Vault only once, and only if there is something to write. */
-  readLifetime(): Promise<kv.EngineLifetime>;
+  readConfig(): Promise<kv.EngineConfig>;
 }
 
 /** Compares one secret, policy or transit key. `secret` is undefined if the snapshot lacks it. */
@@ -132,16 +132,26 @@ async function compareItem(
     : [];
   const writable = { ...item, write, caveats, liveVersion };
   if (current.value)
-    return { ...writable, state: 'changed', losesCurrentValue: !keepsVersions(store, wanted, current) };
+    return {
+      ...writable,
+      state: 'changed',
+      losesCurrentValue: !(await keepsVersions(wanted, current, comparison)),
+    };
   if (current.isDeleted) return { ...writable, state: 'deleted' };
   return { ...writable, state: current.isDestroyed ? 'destroyed' : 'missing' };
 }
 
-/** The engine's own `max_versions` takes another permission to read, but shows in the versions that are left. */
-function keepsVersions({ kind }: kv.SecretsEngine, wanted: WantedItem, current: kv.LiveValue): boolean {
-  const hasDroppedAll = current.version > 1 && current.versions.length === 1;
-  const keepsOne = [wanted, current].some(({ settings }) => settings.max_versions === 1);
-  return kind === 'versioned' && !hasDroppedAll && !keepsOne;
+/** Whether Vault still has the current value after a write. In case of doubt, the result is false. */
+async function keepsVersions(
+  wanted: WantedItem,
+  current: kv.LiveValue,
+  { store, readConfig }: Comparison,
+): Promise<boolean> {
+  if (store.kind !== 'versioned') return false;
+  if ([wanted, current].some(({ settings }) => settings.max_versions === 1)) return false;
+  const { maxVersions } = await readConfig();
+  // If the token cannot read the engine's limit, an older version shows that the engine keeps some.
+  return maxVersions === undefined ? current.versions.length > 1 : maxVersions !== 1;
 }
 
 /** Returns undefined if the snapshot has no value. */
@@ -175,7 +185,7 @@ async function hasOtherSettings(
 async function findLostSettings(
   { unknownSettings }: StoredSecret,
   { path, settings, expiresAt }: WantedItem,
-  { live, store, readLifetime }: Comparison,
+  { live, store, readConfig }: Comparison,
 ): Promise<SnapshotError | undefined> {
   const refuse = (fact: string, advice: Advice) =>
     new SnapshotError('refused', fact, { subject: path, advice });
@@ -187,7 +197,7 @@ async function findLostSettings(
   const names = [...Object.keys(settings), ...(expiresAt ? ['expiry'] : [])];
   if (store.kind === 'plain' && names.length > 0)
     return refuse(`KV version 1 cannot keep its ${names.join(', ')}`, 'use --to with a path in KV version 2');
-  if (store.kind === 'versioned' && !allowsExpiry(live, await readLifetime(), expiresAt))
+  if (store.kind === 'versioned' && !allowsExpiry(live, (await readConfig()).lifetime, expiresAt))
     return refuse(
       `would expire at another time, because of delete_version_after in ${store.mount}config`,
       'set that to 0s until the secret is recovered, or use --to with a path in another engine',

@@ -68,8 +68,8 @@ export interface Difference {
   readonly folder?: ChosenFolder;
   /** This is set if something newer is in the way of an item in a folder. */
   readonly heldBack?: HeldBack;
-  /** Whether the operator accepts that the item differs, so that it does not make the command fail. */
-  readonly isOnlyListed?: boolean;
+  /** Whether the item's notes are only warnings, so that it does not make the command fail. */
+  readonly hasOnlyWarnings?: boolean;
   /** Whether Vault keeps no version of the value that a write replaces. */
   readonly losesCurrentValue?: boolean;
   /**

@@ -99,7 +99,10 @@ const MetadataResponse = v.object({
 
 const ListResponse = v.object({ keys: v.nullish(v.array(v.string()), []) });
 
-const ConfigResponse = v.object({ delete_version_after: v.nullish(v.string(), '') });
+const ConfigResponse = v.object({
+  delete_version_after: v.nullish(v.string(), ''),
+  max_versions: v.nullish(v.number(), 0),
+});
 
 /**
  * Throws if the path is in no engine that the token can use, or if the path names the engine without its
@@ -393,10 +396,21 @@ async function updateSettings(engine: SecretsEngine, path: string, update: (curr
 /** How the configuration of a KV version 2 engine limits the lifetime of new versions. */
 export type EngineLifetime = 'any' | 'never expires' | { readonly maxMs: number };
 
-/** Returns `any` if the token cannot read the configuration, so check the expiry after a write, too. */
-export async function readEngineLifetime(engine: SecretsEngine): Promise<EngineLifetime> {
+export interface EngineConfig {
+  /** It is `any` if the token cannot read the configuration, so check the expiry after a write, too. */
+  readonly lifetime: EngineLifetime;
+  /** It is 0 for Vault's default, and undefined if the token cannot read the configuration. */
+  readonly maxVersions: number | undefined;
+}
+
+/** Reads the configuration of a KV version 2 engine. */
+export async function readEngineConfig(engine: SecretsEngine): Promise<EngineConfig> {
   const reading = getParsed(engine, requestPath(engine.mount, 'config'), ConfigResponse);
-  const duration = (await ignoreCodes(reading, 'vault_denied'))?.delete_version_after ?? '';
+  const config = await ignoreCodes(reading, 'vault_denied');
+  return { lifetime: toLifetime(config?.delete_version_after ?? ''), maxVersions: config?.max_versions };
+}
+
+function toLifetime(duration: string): EngineLifetime {
   if (duration.startsWith('-')) return 'never expires';
   const seconds = toSeconds(duration);
   return seconds > 0 ? { maxMs: seconds * 1000 } : 'any';

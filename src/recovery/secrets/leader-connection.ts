@@ -77,15 +77,17 @@ export class LeaderConnection {
     this.#program ??= BINARY_NAMES[(await this.#server.describe()).product];
     this.#token ??= await readToken();
     const server = this.#server;
-    const token = this.#token;
     // OpenBao denies an expired token just like one that lacks a permission, so a lookup has to tell them apart.
-    const ask: LiveCluster['ask'] = (call) =>
-      server.call({ ...call, token }).catch(async (error: unknown) => {
+    const ask: LiveCluster['ask'] = (call) => {
+      // A write can have been planned before the operator has entered a new token.
+      const token = this.#token!;
+      return server.call({ ...call, token }).catch(async (error: unknown) => {
         if (!hasCode(error, 'vault_denied')) throw error;
         const isValid = await ignoreFailure(isTokenValid({ server, token, namespace }), signal);
         throw isValid === false ? expiredTokenError(server) : error;
       });
-    return { server, namespace, token, program: this.#program, ask };
+    };
+    return { server, namespace, token: this.#token, program: this.#program, ask };
   }
 
   async #awaitLeader(): Promise<RecoveryServer> {

@@ -4,6 +4,7 @@
 import { writeAuditLog } from '../../base/host-log.ts';
 import { requireKnownContents } from '../../core/snapshot/archive/unknown-contents.ts';
 import { type EngineKind, findEngineKind } from '../../core/snapshot/engine-kind.ts';
+import { SNAPSHOT_API_PATH } from '../../core/vault/errors.ts';
 import { ignoreFailure, SnapshotError, toExpectedError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Timeline } from '../../selection/timeline.ts';
@@ -56,6 +57,27 @@ export async function checkWritePermission(
     subject: targetPath,
     advice: `use a token with "${needed}" on ${apiPath}, or add --dry-run`,
   });
+}
+
+/**
+ * Warns if replacing values in this folder needs a snapshot of the current state that the token cannot take. It
+ * does not refuse, because there might be nothing to replace, or a daemon on this host might take the snapshot.
+ */
+export async function checkSavePermission(
+  { print }: Recovery,
+  live: LiveCluster,
+  { targetPath }: RecoveryRequest,
+): Promise<void> {
+  if (!targetPath.endsWith('/')) return;
+  const store = await kv.requireEngine(live, targetPath);
+  if (store.kind === 'keys') return;
+  if (store.kind === 'versioned' && (await kv.readEngineConfig(store)).maxVersions !== 1) return;
+  const capabilities = await readCapabilities({ ...live, namespace: undefined }, SNAPSHOT_API_PATH);
+  if (capabilities?.has('read') !== false) return;
+  print(
+    `${targetPath}: replacing values there needs a snapshot first, but your token lacks "read" on ` +
+      `${SNAPSHOT_API_PATH}. Unless the daemon runs on this host, allow that, or add --no-overwrite`,
+  );
 }
 
 /**

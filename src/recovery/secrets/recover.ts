@@ -24,9 +24,10 @@ import { inParallel } from '../../base/async/parallel.ts';
 import { NEVER_ABORTED } from '../../base/async/timeout.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { formatCount } from '../../base/units.ts';
-import { DENIED_LOOKUP } from '../../core/vault/errors.ts';
+import { DENIED_LOOKUP, SNAPSHOT_API_PATH } from '../../core/vault/errors.ts';
 import {
   advise,
+  bareCommand,
   cli,
   ignoreCodes,
   quotedCommand,
@@ -132,7 +133,8 @@ export async function saveAndWrite(
     const recovered = engines.filter(({ path }) => !(results.get(path) instanceof SnapshotError));
     const summary = recovered.map(
       ({ path }) =>
-        `to undo this, and lose later writes to the engine: ${formatDisableCommand(target, path)}`,
+        advise`to undo this, and lose later writes to the engine:
+        ${bareCommand(formatDisableCommand(target, path))}`,
     );
     return { results, summary };
   } finally {
@@ -178,8 +180,11 @@ async function confirmUnsaved(
     ${quotedCommand(`${program} operator raft snapshot save -address=${toShellWord(server.address)} FILE`)}`;
   if (confirm) print(advise`${message}. To continue, ${byHand}`);
   if (await confirm?.('Have you saved it?')) return;
-  const advice = advise`use a destination that you can write to. Or ${byHand}, and run this in a terminal
-    without --yes`;
+  const remedy =
+    error.code === 'vault_denied'
+      ? `use a token with "read" on ${SNAPSHOT_API_PATH}`
+      : 'use a destination that you can write to';
+  const advice = advise`${remedy}. Or ${byHand}, and run this in a terminal without --yes`;
   throw error.reworded({ message, advice });
 }
 

@@ -15,7 +15,12 @@ import { checkRequest } from '../../../recovery/secrets/check-request.ts';
 import type { Difference, RecoveryRequest } from '../../../recovery/secrets/difference.ts';
 import { LeaderConnection } from '../../../recovery/secrets/leader-connection.ts';
 import { createCanList, type LiveCluster, withNamespace } from '../../../recovery/secrets/live-cluster.ts';
-import { checkEngine, checkWritePermission, getKeysToDecrypt } from '../../../recovery/secrets/preflight.ts';
+import {
+  checkEngine,
+  checkSavePermission,
+  checkWritePermission,
+  getKeysToDecrypt,
+} from '../../../recovery/secrets/preflight.ts';
 import {
   findScope,
   needsSavedState,
@@ -34,6 +39,7 @@ import {
 } from '../../../recovery/secrets/search/plan.ts';
 import { SourceCheck } from '../../../recovery/secrets/search/source-check.ts';
 import {
+  answerFromFlags,
   applyAnswer,
   listReplaceable,
   type OverwriteAnswer,
@@ -43,7 +49,7 @@ import type { TimelineGap } from '../../../selection/decide.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import { adviseOnGap, limitGaps, TimelineWalk } from '../../../selection/timeline-walk.ts';
 import { loadSingleCluster } from '../../clusters/clusters.ts';
-import type { CommandContext, Flags } from '../../context.ts';
+import { type CommandContext, type Flags, printsToTerminal } from '../../context.ts';
 import { requestSnapshot } from '../../daemon-client/ask-daemon.ts';
 import { confirm } from '../../prompts.ts';
 import { printNotice, printPlan } from '../../render/print.ts';
@@ -163,7 +169,7 @@ async function planAndWrite(
   /** Returns undefined if the operator returns to the list of changes. */
   const finish = async (found: readonly Difference[], planner: Planner) => {
     const outcome = await confirmAndWrite(found, requests, planner, context);
-    if (dialog?.returnsToList(outcome)) return undefined;
+    if (dialog?.endRound(outcome) === 'choose again') return undefined;
     if (outcome.result) return outcome.result;
     throw new SnapshotError('refused', 'not confirmed', { advice: 'answer "y" to continue' });
   };
@@ -236,16 +242,16 @@ async function confirmAndWrite(
 ): Promise<PlanOutcome> {
   const { flags, host } = context;
   const command = { context, cluster: recovery.loaded.key };
-  const flagAnswer = flags.overwrite ? 'replace' : 'keep';
-  let plan = toPlan(found, requests, flags.overwrite === undefined ? 'unanswered' : flagAnswer);
+  const flagAnswer = answerFromFlags(flags);
+  let plan = toPlan(found, requests, flagAnswer);
   if (flags.dryRun) return { kind: 'finished', result: describeDryRun(plan, command) };
-  const toAsk = flags.overwrite === undefined && recovery.confirm ? listReplaceable(plan.differences) : [];
+  const toAsk = flagAnswer === 'unanswered' && recovery.confirm ? listReplaceable(plan.differences) : [];
   if (plan.toWrite.length + toAsk.length === 0)
     return { kind: 'nothing to write', result: describeResult(plan, new Map(), command) };
 
   const hasEngines = plan.toWrite.some(({ engineSnapshot }) => engineSnapshot);
   const isConfirmedByFlag = hasEngines ? flags.confirm : flags.yes;
-  if (!isConfirmedByFlag) printPlan(describePreview(plan, toAsk), host);
+  if (!isConfirmedByFlag) printPlan(describePreview(plan, toAsk, context), host);
   const items = `${formatCount(plan.toWrite.length, 'item')} to ${live.server.address}`;
   if (hasEngines)
     await confirmCluster(`This writes ${items}.`, await live.server.describe(), recovery, context);
@@ -312,6 +318,9 @@ async function checkCanWrite(
   context: CommandContext,
 ): Promise<void> {
   for (const item of items) await checkWritePermission(recovery, live, item);
+  const answer = answerFromFlags(context.flags);
+  if (answer === 'replace' || (answer === 'unanswered' && recovery.confirm))
+    for (const item of items) await checkSavePermission(recovery, live, item);
   if (engines.length === 0) return;
 
   const cluster = await live.server.describe();
@@ -330,14 +339,14 @@ function listPlannedOutcomes({ toWrite }: Plan): Map<string, string> {
 }
 
 /** Describes the plan before the questions. `toAsk` has the items whose replacement needs an answer of its own. */
-function describePreview(plan: Plan, toAsk: readonly Difference[]): Result {
+function describePreview(plan: Plan, toAsk: readonly Difference[], { host }: CommandContext): Result {
   const outcomes = listPlannedOutcomes(plan);
   for (const { path } of toAsk) outcomes.set(path, 'replaced if you agree');
   const differences = plan.differences.map((difference) =>
-    outcomes.has(difference.path) ? { ...difference, isOnlyListed: !difference.write } : difference,
+    outcomes.has(difference.path) ? { ...difference, hasOnlyWarnings: !difference.write } : difference,
   );
   const preview = describeDifferences(differences, outcomes, plan.requests);
-  return { ...preview, problems: mergeIdenticalNotes(preview.problems) };
+  return host.isStderrTerminal ? { ...preview, problems: mergeIdenticalNotes(preview.problems) } : preview;
 }
 
 /** A dry run asks no question, so another value in a folder does not make it fail. */
@@ -345,7 +354,7 @@ function describeDryRun(plan: Plan, command: PrintedCommand): Result {
   const outcomes = listPlannedOutcomes(plan);
   const differences = plan.differences.map((difference) =>
     difference.heldBack && difference.state === 'changed'
-      ? { ...difference, isOnlyListed: true }
+      ? { ...difference, hasOnlyWarnings: true }
       : difference,
   );
   const result = describeDifferences(differences, outcomes, plan.requests);
@@ -374,7 +383,7 @@ function conclude(
   recovered: ReadonlySet<string>,
   command: PrintedCommand,
 ): Result {
-  const problems = command.context.flags.json ? result.problems : mergeIdenticalNotes(result.problems);
+  const problems = printsToTerminal(command.context) ? mergeIdenticalNotes(result.problems) : result.problems;
   return addFolderResult({ ...result, problems }, differences, recovered, command);
 }
 
@@ -517,7 +526,7 @@ function describeDifferences(
     extraColumns: shown.some(({ version }) => version) ? ['version', 'snapshot'] : [],
     problems: shown.flatMap((difference) => {
       const notes = toNotes(difference, outcomes.get(difference.path));
-      return difference.isOnlyListed ? notes.map(toWarning) : notes;
+      return difference.hasOnlyWarnings ? notes.map(toWarning) : notes;
     }),
   };
 }

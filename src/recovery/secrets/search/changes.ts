@@ -160,7 +160,7 @@ function listEvents(path: string, older: State, newer: State): readonly ItemEven
     const add = (kind: ItemEvent['kind'], untilMs: number, time?: Date) =>
       events.push({ kind, path, time, next, afterMs: Math.min(startMs, untilMs - 1), untilMs });
     // Without a recorded time, a secret was deleted as late as possible, so that the state before has its last
-    // value. It was overwritten as early as possible, so that the state before has its old value.
+    // value.
     const latestEnd = next?.createdAt ?? newer.time;
     const { deletedAt } = version ?? {};
     const recordedEnd = deletedAt && deletedAt > older.time && deletedAt <= latestEnd ? deletedAt : undefined;
@@ -172,6 +172,7 @@ function listEvents(path: string, older: State, newer: State): readonly ItemEven
       else add('overwritten', endMs, next.createdAt);
     } else if (!isThere && !hasExpired) add('deleted', endMs, recordedEnd);
     else if (isThere && written.length === 0 && hasOtherValue(oldItem!, newItem!))
+      // It was overwritten as early as possible, so that the state before has its old value.
       add('overwritten', startMs + 1);
   }
   return events;

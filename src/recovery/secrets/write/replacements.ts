@@ -6,6 +6,16 @@ import type { Difference } from '../difference.ts';
 /** `unanswered` is for a script that has passed neither `--overwrite` nor `--no-overwrite`. */
 export type OverwriteAnswer = 'replace' | 'keep' | 'unanswered';
 
+/** `overwrite` is true for `--overwrite`, and false for `--no-overwrite`. */
+export function answerFromFlags({
+  overwrite,
+}: {
+  readonly overwrite?: boolean | undefined;
+}): OverwriteAnswer {
+  if (overwrite === undefined) return 'unanswered';
+  return overwrite ? 'replace' : 'keep';
+}
+
 /** Returns the items that the question about replacing values has to name. */
 export function listReplaceable(differences: readonly Difference[]): readonly Difference[] {
   return differences.filter(({ heldBack }) => heldBack?.write && heldBack.isCovered);
@@ -25,7 +35,7 @@ export function applyAnswer(difference: Difference, answer: OverwriteAnswer): Di
   if (!heldBack) return difference;
   // Declining only settles a value that Vault serves. A deleted secret is still missing.
   if (!heldBack.isCovered || (answer === 'keep' && state === 'changed'))
-    return { ...difference, isOnlyListed: true };
+    return { ...difference, hasOnlyWarnings: true };
   if (answer !== 'replace' || !heldBack.write) return difference;
   return { ...difference, write: heldBack.write, refusal: undefined };
 }

@@ -62,7 +62,7 @@ async function findObstacle(
 ): Promise<string | undefined> {
   // A deletion overwrites the time of the expiry, so it is unknown whether such a version has expired since.
   const hasLifetime =
-    settings.delete_version_after || typeof (await kv.readEngineLifetime(store)) === 'object';
+    settings.delete_version_after || typeof (await kv.readEngineConfig(store)).lifetime === 'object';
   if (hasLifetime) return 'that starts its delete_version_after again';
   const apiPath = decodeURIComponent(kv.undeletePath(store, path));
   const canUndelete = (await readCapabilities(live, apiPath))?.has('update') ?? true;

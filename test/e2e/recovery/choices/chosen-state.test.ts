@@ -3,7 +3,10 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { run } from '../../../../src/cli/run.ts';
+import { FakeHost } from '../../../support/fakes/fake-host.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
+import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 import { createEngineFixture, mountClock, printedCommands, readServerTime } from './engine-fixture.ts';
 
@@ -98,6 +101,64 @@ describe.each(['--before', '--snapshot'])('a folder with %s', (flag) => {
     expect((await runPrinted(printedCommands(refused)[0])).code).toBe(0);
     expect(await served('db')).toEqual(['old']);
   });
+});
+
+it.each([
+  { maxVersions: 1, config: 'read', isSaved: true },
+  { maxVersions: 1, config: 'deny', isSaved: true },
+  { maxVersions: 0, config: 'read', isSaved: false },
+])('saves the current state unless the engine keeps a replaced version 1: %j', async ({
+  maxVersions,
+  config,
+  isSaved,
+}) => {
+  const { mount, host, put, purge, served, recoverWithoutKeys } = await createEngineFixture(node);
+  await node.write(`${mount}/config`, { max_versions: maxVersions });
+  await put('db', 'old');
+  const snapshot = await host.take();
+  await purge('db');
+  await put('db', 'new');
+  const rules = `path "*" { capabilities = ["create", "read", "update", "list"] }
+    path "${mount}/config" { capabilities = ["${config}"] }`;
+  const args = [`${mount}/`, '--snapshot', snapshot, '--overwrite', '--keys', join(host.directory, 'keys')];
+
+  const { stderr } = await recoverWithoutKeys(args, await createToken(node, {}, rules));
+
+  expect([stderr.includes('current state saved'), await served('db')], stderr).toEqual([isSaved, ['old']]);
+});
+
+it('names a folder that failed as a whole in the last line', async () => {
+  const { mount, host, put, purge, recover } = await createEngineFixture(node);
+  await put('a/db', 'value');
+  const snapshot = await host.take();
+  await purge('a/db');
+
+  const { summary } = await recover(`${mount}/a/`, `${mount}/b/`, '--snapshot', snapshot);
+
+  expect(summary?.at(-1)).toBe(
+    `not recovered: ${mount}/b/. Apart from that, 1 secret recovered, 0 still differ from the chosen state`,
+  );
+});
+
+it.each([
+  { isStdoutTerminal: true, count: 1 },
+  { isStdoutTerminal: false, count: 2 },
+])('only merges identical notes in a terminal: %j', async ({ isStdoutTerminal, count }) => {
+  const { mount, host, put } = await createEngineFixture(node);
+  for (const name of ['api', 'db']) await put(name, 'value');
+  const paths = [`${mount}/api`, `${mount}/db`];
+  const argv = ['recover', ...paths, '--snapshot', await host.take(), '--config', host.config];
+  const fakeHost = new FakeHost({
+    argv: [...argv, '--keys', join(host.directory, 'keys')],
+    env: { VAULT_TOKEN: node.adminToken },
+    homeDirectory: host.directory,
+    logger: join(host.directory, 'bin/logger'),
+    isStdoutTerminal,
+  });
+
+  await run(fakeHost);
+
+  expect(fakeHost.stdout.match(/already has this value/g), fakeHost.stderr).toHaveLength(count);
 });
 
 describe('a time between two snapshots', () => {

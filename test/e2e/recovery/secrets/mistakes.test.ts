@@ -12,6 +12,9 @@ import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
 const DB = { password: 'the-password' };
 const KEY_PROMPT = 'Unseal or recovery key';
+const DOCUMENTED_POLICY = /```hcl\n(path "secret\/[^`]+)```/.exec(
+  readRepositoryFile('docs/prepare-recovery.md'),
+)![1]!;
 
 let node: VaultNode;
 let keys: readonly string[];
@@ -91,6 +94,13 @@ describe('if the token expires while the keys are typed', () => {
     expect((await send('GET', 'kv/db')).json.data).toEqual(DB);
   });
 
+  it('recover also uses the new token for a secret that it had planned before the keys', async () => {
+    await node.write('secret/data/early', { data: DB });
+    await send('DELETE', 'secret/data/early');
+    const { rows } = await runAndRevoke(['recover', 'secret/early', 'kv/db', '--yes'], node.adminToken);
+    expect(rows).toMatchObject([{ result: 'recovered' }, { result: 'recovered' }]);
+  });
+
   it.each([
     'recover kv/db --yes',
     'restore --dry-run',
@@ -125,12 +135,46 @@ it('recovers a purged secret with an expiry with the documented policy', async (
   await node.write('secret/data/team/db', { data: DB });
   await host.take();
   await send('DELETE', 'secret/metadata/team/db');
-  const [, policy] = /```hcl\n(path "secret\/[^`]+)```/.exec(readRepositoryFile('docs/prepare-recovery.md'))!;
-  const token = await createToken(node, {}, policy);
+  const token = await createToken(node, {}, DOCUMENTED_POLICY);
 
   const { rows, problems } = await runInTerminal(host, ['recover', 'secret/team/db', '--yes'], keys, token);
 
   expect(rows, JSON.stringify(problems)).toMatchObject([{ result: 'recovered' }]);
+});
+
+it('replaces a secret that was created again with the documented policy', async () => {
+  const host = await createHost();
+  await node.write('secret/data/team/again/db', { data: DB });
+  const name = await host.take();
+  await send('DELETE', 'secret/metadata/team/again/db');
+  await node.write('secret/data/team/again/db', { data: { password: 'wrong' } });
+  const token = await createToken(node, {}, DOCUMENTED_POLICY);
+  const args = ['recover', 'secret/team/again/', '--snapshot', name, '--overwrite', '--yes'];
+
+  const { rows, stderr } = await runInTerminal(host, args, keys, token);
+
+  expect(rows, stderr).toMatchObject([{ result: 'recovered' }]);
+  expect(stderr).not.toContain('current state');
+});
+
+it('says before the keys that the token cannot save the values that it would replace', async () => {
+  const host = await createHost();
+  await node.write('kv/shop/db', DB);
+  const name = await host.take();
+  await node.write('kv/shop/db', { password: 'wrong' });
+  const token = await createToken(
+    node,
+    {},
+    'path "kv/*" { capabilities = ["create", "read", "update", "list"] }',
+  );
+  const recover = (flag: string) =>
+    runInTerminal(host, ['recover', 'kv/shop/', '--snapshot', name, flag, '--yes'], keys, token);
+
+  const { stderr, problems } = await recover('--overwrite');
+
+  expect(stderr.split(KEY_PROMPT)[0]).toContain('lacks "read" on sys/storage/raft/snapshot');
+  expect(problems[0]?.fix).toContain('"read" on sys/storage/raft/snapshot');
+  expect((await recover('--no-overwrite')).stderr).not.toContain('sys/storage/raft/snapshot');
 });
 
 describe('a disabled engine', () => {

@@ -101,7 +101,11 @@ describe('a KV secret', () => {
 
     const named = await recover(fixture, 'secret/brief/a');
     expect(named).toMatchObject({ code: 5, problems: [{ message: expect.stringMatching(/^expired at /) }] });
-    expect((await recover(fixture, 'secret/brief/', '--snapshot', snapshot)).code).toBe(0);
+    const { code, summary } = await recover(fixture, 'secret/brief/', '--snapshot', snapshot);
+    expect([code, summary?.at(-1)]).toEqual([
+      0,
+      '1 secret recovered, 1 expired, 0 still differ from the chosen state',
+    ]);
     expect(await read('secret/metadata/brief?list=true')).toEqual({ keys: ['b'] });
   });
 

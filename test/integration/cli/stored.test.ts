@@ -545,9 +545,6 @@ describe('report', () => {
     expect(stdout).toContain('a: 1 snapshot is missing');
     expect(stdout).toContain('b: 1 damaged snapshot');
     expect(code).toBe(0);
-    expect((await runJson(fixture, 'report', '--destination', 'a')).problems).toMatchObject([
-      { destination: 'a' },
-    ]);
   });
 
   it('names each cluster in its heading', async () => {

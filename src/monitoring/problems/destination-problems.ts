@@ -28,7 +28,7 @@ import { hasMassDeletion } from './reporter.ts';
 
 const FIND_WRITER = 'find out who can write there';
 const SEPARATE_CLUSTERS =
-  'check "addr", then give the other cluster its own location, ' +
+  'check "addr", then give the other cluster its own prefix or directory, ' +
   'and move its snapshots and their files in manifests/ there';
 
 /** Yields the problems with the contents of one destination, the most important first. */

@@ -31,5 +31,6 @@ it.each([
   await fixture.put(1, { archive: { entries: latest } });
   const { code, stdout } = await fixture.call(['check', '--json']);
   expect(code, stdout).toBe(0);
-  expect(stdout.match(/vault operator rekey/g) ?? []).toHaveLength(warnings);
+  const { problems }: { problems: readonly { fix: string }[] } = JSON.parse(stdout);
+  expect(problems.filter(({ fix }) => fix.includes('vault operator rekey'))).toHaveLength(warnings);
 });

@@ -617,7 +617,7 @@ it.each([
   [VAULT.id, 'find out where it comes from, then move or delete it. Retention keeps it until then'],
   [
     '2',
-    'check "addr", then give the other cluster its own location, and move its snapshots and their files in manifests/ there. If snapshots are then reported as missing, run "vault-snapshotd accept missing --cluster prod-eu"',
+    'check "addr", then give the other cluster its own prefix or directory, and move its snapshots and their files in manifests/ there. If snapshots are then reported as missing, run "vault-snapshotd accept missing --cluster prod-eu"',
   ],
 ])('never tells you to delete snapshots from another cluster: %s', (cluster_id = '', expected) => {
   const manifest = { ...takenBy('b').manifest, cluster_id };

@@ -36,7 +36,8 @@ describe('the daemon', () => {
 
     await expectOnePerInterval(host);
 
-    expect((await bucket.snapshots()).length).toBeLessThan(3);
+    // Without the catalog, retention deletes nothing.
+    expect((await bucket.snapshots()).length).toBeGreaterThanOrEqual(3);
   });
 
   itConcurrent('alerts about a missing snapshot even if retention would drop it within seconds', async () => {

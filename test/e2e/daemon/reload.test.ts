@@ -64,9 +64,9 @@ async function startReloadableDaemon(
 
   const untilLogged = (text: string) =>
     until(`"${text}" in\n${host.stderr}`, async () => host.stderr.includes(text));
-  // Wait for the daemon's socket, because without it, commands do the work themselves. Until then, `status`
-  // exits with 69.
-  await until('the daemon', async () => (await fixture.call(['status'])).code !== 69);
+  // Wait for the daemon's socket, because without it, commands do the work themselves. The exit code does
+  // not show that, because it is the same for an unreachable destination.
+  await until('the daemon', async () => !(await fixture.call(['status'])).stderr.includes('(no_daemon)'));
   const reload = () => {
     sendSighup();
     return untilLogged('event=config_reloaded');

@@ -145,7 +145,7 @@ export class ServerSet {
   async #describe(): Promise<string> {
     const autopilot = this.request(this.pods[0]!, 'GET', 'sys/storage/raft/autopilot/state');
     const parts = [
-      this.#kubectl('get', 'pods'),
+      this.#kubectl('get', 'pods,persistentvolumeclaims'),
       autopilot.then(({ text }) => text),
       ...this.pods.map((pod) => this.#kubectl('logs', pod, '--prefix', '--tail=30')),
     ];

@@ -29,9 +29,12 @@ async function expectCleanFailures(faultsIn: (archive: Buffer) => readonly Fault
   const fixture = await createProgramFixture(proxy.address, role);
   const daemon = startProgram(['--config', fixture.config]);
   await daemon.line(/run done/);
-  // The catalog is stored right after the run.
-  await expect.poll(() => listTree(fixture.destination)).toContain('manifests/catalog-0000000001.json');
-  const treeBefore = await listTree(fixture.destination);
+  // The catalog is stored right after the run. Its temporary file only disappears after the catalog has appeared.
+  const treeBefore = await daemon.until('the catalog', async () => {
+    const tree = await listTree(fixture.destination);
+    const isWriting = tree.some((path) => path.includes('.partial-'));
+    return tree.includes('manifests/catalog-0000000001.json') && !isWriting && tree;
+  });
   for (const [fault, code] of faultsIn(proxy.lastArchive)) {
     proxy.fault = fault;
     const line = await nextRun(daemon, /Unable to generate snapshot/);

@@ -11,7 +11,10 @@ interface RecoveryPart {
   startRelays(routes: string): Promise<void>;
 }
 
-/** It is undefined in a build with `--without-recovery`, for which scripts/bundle/bundle.ts replaces this file. */
+/**
+ * The entry points of the recovery code. For a build with `--without-recovery`, scripts/bundle/bundle.ts replaces
+ * this file with one in which this constant is undefined.
+ */
 export const RECOVERY_PART: RecoveryPart | undefined = {
   commands: {
     bootstrap: () => import('./recovery/commands/bootstrap.ts'),

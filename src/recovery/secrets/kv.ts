@@ -397,9 +397,15 @@ async function updateSettings(engine: SecretsEngine, path: string, update: (curr
 export type EngineLifetime = 'any' | 'never expires' | { readonly maxMs: number };
 
 export interface EngineConfig {
-  /** It is `any` if the token cannot read the configuration, so check the expiry after a write, too. */
+  /**
+   * The lifetime that the engine allows for a version. It is `any` if the token cannot read the configuration, so
+   * check the expiry after a write, too.
+   */
   readonly lifetime: EngineLifetime;
-  /** It is 0 for Vault's default, and undefined if the token cannot read the configuration. */
+  /**
+   * How many versions of a secret the engine keeps. It is 0 for Vault's default, and undefined if the token cannot
+   * read the configuration.
+   */
   readonly maxVersions: number | undefined;
 }
 

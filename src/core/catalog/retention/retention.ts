@@ -1,8 +1,8 @@
 // This folder decides which snapshots retention deletes. It does no I/O, and does not read the clock.
 //
 // **A snapshot is deleted unless the policy keeps it, or there is a hold on it.** That decision is in this file.
-// It needs a trusted catalog: without one, nothing is deleted. `../read/read-catalog.ts` says when an earlier
-// catalog can stand in for a damaged one.
+// Without a trusted catalog, retention deletes nothing. `../read/read-catalog.ts` says when an earlier catalog can
+// replace a damaged one.
 //
 // - `recorded-retain.ts` says which policy applies, because a lower `retain` has to wait.
 // - `rules.ts` applies the policy: `last`, `daily` and so on.

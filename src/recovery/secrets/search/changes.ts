@@ -172,7 +172,8 @@ function listEvents(path: string, older: State, newer: State): readonly ItemEven
       else add('overwritten', endMs, next.createdAt);
     } else if (!isThere && !hasExpired) add('deleted', endMs, recordedEnd);
     else if (isThere && written.length === 0 && hasOtherValue(oldItem!, newItem!))
-      // It was overwritten as early as possible, so that the state before has its old value.
+      // Without a recorded time, assume that the secret was overwritten as early as possible, so that the state
+      // before has its old value.
       add('overwritten', startMs + 1);
   }
   return events;

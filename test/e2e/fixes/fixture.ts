@@ -2,10 +2,8 @@ import { once } from 'node:events';
 import { get } from 'node:http';
 import { join } from 'node:path';
 import { json } from 'node:stream/consumers';
-import { expect } from 'vitest';
 import { MINUTE_MS } from '../../../src/base/units.ts';
 import type { CachedSecret } from '../../../src/configuration/stores/cached-secret.ts';
-import type { JobState } from '../../../src/core/cluster/state/cluster-state.ts';
 import { controlSocketPath } from '../../../src/monitoring/http/control-client.ts';
 import type { Problem } from '../../../src/monitoring/problems/problem.ts';
 import { Bucket } from '../../support/catalog/bucket.ts';
@@ -13,6 +11,7 @@ import { ProgramHost, stopDaemon } from '../../support/catalog/program-host.ts';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import type { Status } from '../../support/fixtures/example-states.ts';
 import type { Settings } from '../../support/fixtures/program-fixture.ts';
+import { hasRunningJob, readStatusWhileAsleep } from '../../support/program/idle.ts';
 import type { RunningProgram } from '../../support/program/program.ts';
 import type { S3Access } from '../../support/servers/storage/s3-server.ts';
 import type { VaultCluster } from '../../support/servers/vault/cluster.ts';
@@ -35,11 +34,6 @@ interface Service {
   readonly kind: 'daemon' | 'watcher';
   readonly process: RunningProgram;
 }
-
-/** A process has loops for its alerts, its state directory and Kubernetes volumes. */
-const LOOPS_PER_PROCESS = 3;
-/** Each cluster has a loop for its jobs. In a daemon, another loop renews its token. */
-const LOOPS_PER_CLUSTER = { daemon: 2, watcher: 1 };
 
 /** The hosts of one case. The test advances their clocks together, and one of them sends alerts to a webhook. */
 export class Fixture {
@@ -143,20 +137,11 @@ export class Fixture {
    */
   async #untilIdle(): Promise<void> {
     const { host, kind, process } = this.service;
-    const { clock } = host;
     await process.until(`the ${kind} to be idle`, async () => {
       // With an infinite age, `refresh` only waits for a request in progress.
       for (const secret of this.cachedSecrets) await secret.refresh(Number.POSITIVE_INFINITY);
-      const { wakeUps, sleeperCount } = clock;
-      const { clusters } = await this.#status();
-      // Until the first check of a cluster, `at` is in the year 1970.
-      if (clusters.length === 0 || clusters.some(({ at }) => Date.parse(at) === 0)) return false;
-      // A cluster whose configuration was never valid has no destinations, and no loops.
-      const clusterCount = clusters.filter(({ destinations }) => destinations.length > 0).length;
-      expect(sleeperCount, 'sleeping loops').toBe(LOOPS_PER_PROCESS + clusterCount * LOOPS_PER_CLUSTER[kind]);
-      const hasRunningJob = clusters.some(({ jobs }) => Object.values(jobs).some(isRunning));
-      // The status is only conclusive if no loop was awake at any time during the request.
-      return clock.wakeUps === wakeUps && (this.hasHangingJob || !hasRunningJob);
+      const status = await readStatusWhileAsleep(kind, host.clock, () => this.#status());
+      return this.hasHangingJob || !hasRunningJob(status);
     });
   }
 
@@ -171,9 +156,4 @@ export class Fixture {
     const [response] = await once(request, 'response');
     return (await json(response)) as Status;
   }
-}
-
-/** The daemon's own failures look like jobs that never end. Unlike a running job, they have nothing pending. */
-function isRunning({ ended_at, pending, failure }: JobState): boolean {
-  return !ended_at && (pending.length > 0 || !failure);
 }

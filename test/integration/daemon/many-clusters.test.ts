@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { controlSocketPath, sendControlRequest } from '../../../src/monitoring/http/control-client.ts';
+import { ShiftedClock } from '../../support/fakes/shifted-clock.ts';
 import {
   type CliFixture,
   createCliFixture,
@@ -15,9 +16,11 @@ import {
 import type { Status } from '../../support/fixtures/example-states.ts';
 import { serve } from '../../support/helpers/serve.ts';
 import { onTestFinished } from '../../support/helpers/test-end.ts';
+import { hasRunningJob, readStatusWhileAsleep } from '../../support/program/idle.ts';
 
 function startDaemon(fixture: CliFixture) {
-  const { host, ended, until } = fixture.start([]);
+  const clock = new ShiftedClock();
+  const { host, ended, until } = fixture.start([], { clock });
   onTestFinished(async () => {
     host.send('SIGTERM');
     host.send('SIGTERM');
@@ -27,11 +30,11 @@ function startDaemon(fixture: CliFixture) {
   /** Whether the cluster has stored a snapshot, and has nothing left to do. */
   const isIdle = async (name: string) => {
     const socket = controlSocketPath(join(fixture.home, 'state'));
-    const status = (await sendControlRequest(socket, 'GET', '/status', NEVER_ABORTED)) as Status | undefined;
-    const { jobs = {}, at: checkedAt = '' } = status?.clusters.find(({ key }) => key === name) ?? {};
-    const { snapshot, retention } = jobs;
+    const readStatus = () => sendControlRequest(socket, 'GET', '/status', NEVER_ABORTED) as Promise<Status>;
+    const status = await readStatusWhileAsleep('daemon', clock, readStatus);
+    const { snapshot, retention } = status.clusters.find(({ key }) => key === name)?.jobs ?? {};
     const hasRetained = snapshot && retention && retention.started_at >= snapshot.started_at;
-    return hasRetained && Object.values(jobs).every(({ ended_at }) => ended_at && ended_at <= checkedAt);
+    return hasRetained && !hasRunningJob(status);
   };
   return { host, until, untilIdle: (name: string) => until(`the jobs of ${name}`, () => isIdle(name)) };
 }

@@ -24,7 +24,7 @@ import { ago, exampleState, NOW } from '../../support/fixtures/example-states.ts
 import { Authority } from '../../support/helpers/certificates.ts';
 import { freePorts } from '../../support/helpers/ports.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
-import { until } from '../../support/helpers/wait.ts';
+import { until, untilTrue } from '../../support/helpers/wait.ts';
 
 const SOCKET_ONLY = { address: undefined, token: undefined, tls: undefined };
 
@@ -63,6 +63,15 @@ async function fetchPath(
   const outgoing = ('ca' in target ? requestTls : request)(options).end();
   const [response] = (await once(outgoing, 'response')) as [IncomingMessage];
   return { status: response.statusCode!, headers: response.headers, body: await text(response) };
+}
+
+/** Resolves with the next response whose headers reach a client in this process. */
+function nextResponse(): Promise<IncomingMessage> {
+  return new Promise((resolve) => {
+    const onResponse = (message: unknown) => resolve((message as { response: IncomingMessage }).response);
+    subscribe('http.client.response.finish', onResponse);
+    onTestFinished(() => void unsubscribe('http.client.response.finish', onResponse));
+  });
 }
 
 describe('the socket in the state directory', () => {
@@ -194,19 +203,19 @@ describe('a command', () => {
 
   it('times out if the daemon hangs, but not during a long request', async () => {
     const { http, socketPath, sources } = await createService();
-    const started = Promise.withResolvers<void>();
     const done = Promise.withResolvers<object>();
-    sources.commands.snapshot = () => {
-      started.resolve();
-      return done.promise;
-    };
+    sources.commands.snapshot = () => done.promise;
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval'] });
     onTestFinished(() => void vi.useRealTimers());
     await http.serve(SOCKET_ONLY);
     const pendingResponse = sendControlRequest(socketPath, 'POST', '/snapshot', NEVER_ABORTED);
-    await started.promise;
+    const incoming = await nextResponse();
+    await untilTrue(() => incoming.readableDidRead);
     for (let seconds = 0; seconds < 60; seconds += 3) {
+      const { bytesRead } = incoming.socket;
       vi.advanceTimersByTime(3_000);
+      // The client's timeout only restarts when it has read the space that the daemon has just sent.
+      await untilTrue(() => incoming.socket.bytesRead > bytesRead && incoming.readableLength === 0);
       // The daemon still responds to health checks.
       await fetchPath({ socketPath }, '/-/healthy');
     }

@@ -59,6 +59,8 @@ export interface CheckOptions {
    * `sys/mounts`.
    */
   readonly needsMounts?: boolean;
+  /** Whether a standby could store snapshots at one of the destinations. */
+  readonly canStandIn?: boolean;
   /**
    * Asks the running daemon whether it is logged in. If so, it is no error that the wrapped secret ID is used
    * up, because the daemon has used it.
@@ -84,7 +86,7 @@ export async function checkVault(
 /** Stops at the first failure, because the later checks would fail for the same reason. */
 async function checkSteps(
   vault: Vault,
-  { canary, needsMounts, isDaemonLoggedIn }: CheckOptions,
+  { canary, needsMounts, canStandIn, isDaemonLoggedIn }: CheckOptions,
   signal: AbortSignal,
 ): Promise<readonly CheckResult[]> {
   const { settings, session, findServer } = vault.internals();
@@ -93,6 +95,7 @@ async function checkSteps(
   const isWrapped = authMethod === 'approle' && settings.vault_auth_options?.wrapped;
   const readSnapshotCapabilities = () =>
     session.withToken(({ run }) => readCapabilitiesAt(run, SNAPSHOT_API_PATH), signal);
+  let isStandby = false;
   const steps: Record<string, () => Promise<string>> = {
     async connection() {
       const server = await findServer(signal);
@@ -127,6 +130,7 @@ async function checkSteps(
     },
     async leadership() {
       const { role, reason } = await vault.leadership(signal);
+      isStandby = role === 'standby';
       return `${role}: ${reason}`;
     },
   };
@@ -144,7 +148,18 @@ async function checkSteps(
     results.push(result);
     if (result.error) break;
   }
+  if (isStandby && canStandIn) results.push(await checkStandIn(vault, signal));
   return results;
+}
+
+/** A failure is only a note, because the leader's snapshots and all alerts work without a stand-in. */
+async function checkStandIn(vault: Vault, signal: AbortSignal): Promise<CheckResult> {
+  const reach = async () => `can reach the leader at ${(await vault.reachLeader(signal)).address}`;
+  const { error, ...result } = await runCheck('stand-in', reach, signal);
+  if (!error) return result;
+  const detail = advise`cannot take the snapshots if the leader's daemon stops: ${error.message}. To allow that:
+    ${error.advice}`;
+  return { ...result, result: 'note', detail };
 }
 
 /**
@@ -209,9 +224,8 @@ async function checkCanary({ ask, run }: VaultAccess, canary: CanaryPath): Promi
     });
 
   // Writing the canary itself could replace the value for a snapshot in progress. So write a secret next to
-  // it, with the value that it already has.
-  const alive = canarySibling(canary, 'alive');
-  await writeCanary(ask, alive, { alive: '0', ...(await readCanary(ask, alive)) });
+  // it.
+  await writeCanary(ask, canarySibling(canary, 'alive'), { alive: '0' });
   return `can write ${path}`;
 }
 

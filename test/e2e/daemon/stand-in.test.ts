@@ -1,5 +1,5 @@
 // Tests a stand-in on three real nodes with mutual TLS, signatures and a canary. The rules are tested in
-// `test/e2e/monitoring/stand-in.test.ts`.
+// `test/integration/monitoring/stand-in.test.ts`.
 
 import { expect, it, onTestFinished } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
@@ -26,6 +26,10 @@ it("continues the backups without the leader's daemon, reports losses meanwhile,
     nodes.flatMap(({ fixture }) =>
       fixture.received(list).map(({ topic, destination = '' }) => `${topic} ${destination}`.trim()),
     );
+
+  expect((await standbys[0]!.host.run('check')).rows).toContainEqual(
+    expect.objectContaining({ check: 'stand-in', result: 'ok' }),
+  );
 
   // The first snapshot of the stand-in comes after two intervals, and can be doubled. The next one is late.
   await leader!.fixture.stop();

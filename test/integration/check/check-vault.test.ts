@@ -11,6 +11,7 @@ import {
   ok,
   refused,
   SEAL_STATUS,
+  STANDBY_RESPONSES,
   testSecret,
   type VaultResponses,
 } from '../../support/fixtures/vault-client-fixture.ts';
@@ -62,6 +63,21 @@ describe('checkVault', () => {
     const results = await runChecks({ [CAPABILITIES]: DENIED }, undefined, { token: testSecret('a-token') });
     expect(results[2]).toMatchObject({ check: 'auth method', result: 'FAIL' });
     expect(results[2]?.error?.advice).toContain('replace the token');
+  });
+
+  it.each([
+    true,
+    false,
+  ])('notes that a standby cannot reach the leader if it could stand in: %s', async (canStandIn) => {
+    const leader = ok({ ha_enabled: true, is_self: false, leader_address: 'http://localhost:1' });
+    const { client } = await createVaultClientFixture({ ...STANDBY_RESPONSES, 'sys/leader': leader });
+    const results = await checkVault(client, { canStandIn }, NEVER_ABORTED);
+    const lines = results
+      .filter(({ check }) => check === 'stand-in')
+      .map(({ result, detail }) => `${result}: ${detail}`);
+    expect(lines).toEqual(
+      canStandIn ? [expect.stringMatching(/^note: cannot take .* without TLS.*"api_addr"/)] : [],
+    );
   });
 
   it('names the KMS and recommends protecting its key', async () => {

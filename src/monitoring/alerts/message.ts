@@ -28,7 +28,7 @@ export type Alert = Parsed<typeof AlertSchema>;
 export interface Notice extends Alert {
   /**
    * An `update` has another cause, a higher count or another loss than before, or its level has risen to `failing`. A
-   * `reminder` is sent daily until the alert is resolved.
+   * `reminder` is sent daily until the alert is resolved, or every ten minutes for an incident.
    */
   readonly kind: 'new' | 'update' | 'reminder' | 'resolved';
   /** How many clusters have an open alert with this cause at the target, before and after this message. */

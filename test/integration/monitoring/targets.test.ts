@@ -165,13 +165,17 @@ describe('a webhook', () => {
   });
 
   it.each([
-    { statuses: [202, 500, 202], steps: ['failing', 'good'], action: 'resolve' },
-    { statuses: [202, 500, 202], steps: ['failing', 'failing'], action: 'trigger' },
-    { statuses: [202, 202, 202, 500, 202], steps: ['failing', 'good', 'failing'], action: 'trigger' },
+    { statuses: [202, 500, 202], steps: ['failing', 'good'], actions: ['resolve', 'resolve'] },
+    { statuses: [202, 500, 202], steps: ['failing', 'failing'], actions: ['trigger'] },
+    {
+      statuses: [202, 202, 202, 500, 202],
+      steps: ['failing', 'good', 'failing'],
+      actions: ['trigger', 'trigger'],
+    },
   ])('corrects the PagerDuty incidents after a partial delivery: $steps', async ({
     statuses,
     steps,
-    action,
+    actions,
   }) => {
     const receiver = await WebReceiver.start();
     receiver.replies = statuses.map((status) => respondWith(status));
@@ -195,7 +199,7 @@ describe('a webhook', () => {
     }
 
     const afterFailure = receiver.received.slice(statuses.indexOf(500) + 1);
-    expect(afterFailure.map(({ body }) => JSON.parse(body).event_action)).toEqual([action, action]);
+    expect(afterFailure.map(({ body }) => JSON.parse(body).event_action)).toEqual(actions);
   });
 
   it('gets one message for all clusters that use it, and none about others', async () => {

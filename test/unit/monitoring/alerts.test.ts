@@ -157,7 +157,7 @@ const ONLY_S3_DELIVERED = exampleState({
 const S3_LOST_SNAPSHOT = {
   ...HEALTHY,
   destinations: [
-    exampleDestination('s3', { missing: [exampleSnapshot(HOUR_MS).name] }),
+    exampleDestination('s3', { missing: [exampleSnapshot(72 * MINUTE_MS).name] }),
     exampleDestination('disk'),
   ],
 };
@@ -187,7 +187,7 @@ const DISK_FAILS = {
 const DISK_ON_STANDBY = { ...DISK_FAILS, role: 'standby' } as const;
 const LOST_ON_DISK = {
   ...STANDBY,
-  destinations: [{ ...OWN_DISK, missing: [exampleSnapshot(HOUR_MS).name] }],
+  destinations: [{ ...OWN_DISK, missing: [exampleSnapshot(2 * HOUR_MS).name] }],
 };
 const INVALID_CONFIGURATION = {
   ...RESTARTED,
@@ -243,6 +243,15 @@ it.each<[name: string, steps: readonly ClusterState[], expected: readonly string
     'resolves an alert if the next check is successful',
     [S3_LOST_SNAPSHOT, S3_LOST_SNAPSHOT, HEALTHY],
     ['+ s3 missing', '- s3 missing'],
+  ],
+  [
+    'says that a snapshot is still missing if its alert ends because it is no longer expected',
+    [
+      S3_LOST_SNAPSHOT,
+      S3_LOST_SNAPSHOT,
+      exampleState({ destinations: [exampleDestination('s3', { snapshots: [exampleSnapshot(0)] })] }),
+    ],
+    ['+ s3 missing', '- s3 missing (still missing, but no longer expected)'],
   ],
   [
     'resolves an alert if its destination is removed from the configuration',
@@ -655,7 +664,7 @@ it.each([
     ...reminderAfterJump,
     'reminder s3 missing',
     'reminder s3 missing',
-    '- s3 missing',
+    '- s3 missing (still missing, but no longer expected)',
   ];
   expect(sent()).toEqual(expected);
 });
@@ -1004,6 +1013,72 @@ describe('one cause in several clusters', () => {
 
     expect(titles()).toEqual(['a', 'b', 'c', 'resolved: c', 'c']);
     expect(log.messages('error')).toHaveLength(6);
+  });
+});
+
+describe('a target with incidents', () => {
+  /** Creates a target that rejects more than 120 events per minute, as PagerDuty does. */
+  async function createPager(clusterCount: number) {
+    const { notifier, clock, network } = await createFixture();
+    const openIncidents = new Set<string>();
+    const eventsByMinute = new Map<number, number>();
+    const send = async ({ firing, resolved }: AlertMessage) => {
+      if (network.isDown) throw new SnapshotError('notify_failed', 'no response');
+      const minute = Math.floor(clock.monotonicMs() / MINUTE_MS);
+      for (const { kind, cluster } of [...firing, ...resolved]) {
+        const count = (eventsByMinute.get(minute) ?? 0) + 1;
+        eventsByMinute.set(minute, count);
+        if (count > 120) throw new SnapshotError('notify_failed', 'status 429');
+        if (kind === 'resolved') openIncidents.delete(cluster);
+        else openIncidents.add(cluster);
+      }
+    };
+    notifier.reload({ targets: [{ id: 'pager', name: 'pager', hasIncidents: true, send }], heartbeats: [] });
+    const checkFor = async (minutes: number, state: ClusterState) => {
+      const states = Array.from({ length: clusterCount }, (_, index) => ({
+        ...state,
+        key: `${index}`,
+        cluster: `${index}`,
+      }));
+      for (let check = 0; check < 3 * minutes; check++) {
+        await notifier.notify(states);
+        clock.pass(20_000);
+      }
+    };
+    return { openIncidents, eventsByMinute, network, checkFor };
+  }
+
+  it('reopens an incident after ten minutes if another node has closed it too early', async () => {
+    const { openIncidents, checkFor } = await createPager(1);
+    await checkFor(1, S3_FAILS);
+    openIncidents.clear();
+    await checkFor(9, S3_FAILS);
+    expect(openIncidents.size).toBe(0);
+    await checkFor(1, S3_FAILS);
+    expect(openIncidents.size).toBe(1);
+  });
+
+  it('gets all triggers and resolutions of a fleet through its rate limit', async () => {
+    const { openIncidents, checkFor } = await createPager(250);
+    await checkFor(4, S3_FAILS);
+    expect(openIncidents.size).toBe(250);
+    await checkFor(4, HEALTHY);
+    expect(openIncidents.size).toBe(0);
+  });
+
+  it('gets 30 reminders per minute at most, for each cluster in turn, even after its own outage', async () => {
+    const { openIncidents, eventsByMinute, network, checkFor } = await createPager(330);
+    await checkFor(10, S3_FAILS);
+    network.isDown = true;
+    await checkFor(2, S3_FAILS);
+    network.isDown = false;
+    openIncidents.clear();
+    eventsByMinute.clear();
+
+    await checkFor(14, S3_FAILS);
+
+    expect(openIncidents.size).toBe(330);
+    expect(Math.max(...eventsByMinute.values())).toBe(30);
   });
 });
 

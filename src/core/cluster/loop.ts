@@ -9,8 +9,8 @@
 // - `space/` measures the free disk space, and predicts when it runs out.
 // - `due.ts` decides when a snapshot is due and overdue, and `schedule-start.ts` from which snapshot it
 //   counts.
-// - `canary.ts` lets the standbys see through Vault that the leader's daemon works.
-// - `leader-daemon.ts` decides when that daemon seems to have stopped, and `stand-in.ts` lets a standby take
+// - `canary.ts` lets the standbys see through Vault which snapshot the leader has stored last.
+// - `deadline.ts` decides when they stop relying on the leader's daemon, and `stand-in.ts` lets a standby take
 //   the snapshots then.
 // - `gaps.ts` and `mounts.ts` collect details for the manifest.
 // - `lock.ts` keeps two processes on one host from doing the same work.

@@ -10,7 +10,7 @@
 import { MINUTE_MS } from '../../base/units.ts';
 import { isOverdue } from '../../core/cluster/due.ts';
 import type { ClusterState } from '../../core/cluster/state/cluster-state.ts';
-import { visibleDestinations } from '../problems/reporter.ts';
+import { blockedDestinations } from '../problems/reporter.ts';
 import { findAlerts, localKeyOf } from './cluster-alerts.ts';
 import type { Alert } from './message.ts';
 
@@ -72,12 +72,6 @@ export class UrgentAlerts {
 }
 
 /** A failed run alone does not count, because its retry might still store the snapshot in time. */
-function isAboutOverdueSnapshot({ topic, destination }: Alert, state: ClusterState): boolean {
-  if (topic !== 'snapshots' && topic !== 'vault') return false;
-  // If a standby loses its leader, its own disk seems to lack snapshots, although it was not meant to get any.
-  const wasStandby = state.role === 'unknown' && state.leads_since === undefined;
-  return visibleDestinations(state)
-    .filter(({ name }) => destination === undefined || name === destination)
-    .filter(({ is_per_node }) => !(is_per_node && wasStandby))
-    .some((affected) => isOverdue(affected, new Date(state.at)));
+function isAboutOverdueSnapshot(alert: Alert, state: ClusterState): boolean {
+  return blockedDestinations(state, alert).some((destination) => isOverdue(destination, new Date(state.at)));
 }

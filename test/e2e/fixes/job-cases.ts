@@ -163,7 +163,7 @@ export const SNAPSHOTS: FixCases = [
       await fixture.start((await createHostWithDirectory(fixture, { canary: 'app/canary' }, standby)).host);
       await fixture.advance(15 * HOUR_MS);
       return {
-        message: "the leader's daemon has recorded no recent attempt",
+        message: 'no new snapshot since',
         host,
         failing: ['vault-snapshotd status'],
         steps: { 'start its daemon': () => host.startDaemon().line(/run_done/) },

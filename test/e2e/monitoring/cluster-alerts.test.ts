@@ -85,7 +85,7 @@ async function startDaemons(size: number, canary?: typeof CANARY) {
   return { clock, aws, gcs, nodes, sent, startDaemon };
 }
 
-it('sends one alert when a bucket fails and one when it works again', async () => {
+it('sends one alert from each node when a bucket fails for hours, and one when it works again', async () => {
   const { clock, aws, nodes, sent } = await startDaemons(2);
   await clock.advance(50 * MINUTE_MS, 4);
   const repair = denyWrites(aws);
@@ -93,7 +93,12 @@ it('sends one alert when a bucket fails and one when it works again', async () =
   repair();
   await clock.advance(HOUR_MS, 4);
   for (const { end } of nodes) await end();
-  expect(sent).toEqual(['13:00 vault-0 + aws snapshots', '16:00 vault-0 - aws snapshots']);
+  expect(sent.toSorted()).toEqual([
+    '13:00 vault-0 + aws snapshots',
+    '14:00 vault-1 + aws snapshots',
+    '16:00 vault-0 - aws snapshots',
+    '16:00 vault-1 - aws snapshots',
+  ]);
 });
 
 /** Makes the bucket deny uploads, while it can still be listed. Returns a function that repairs it. */
@@ -107,21 +112,19 @@ function denyWrites(bucket: MemoryStorage): () => void {
   };
 }
 
-it('sends alerts and daily reminders only from the leader while all buckets deny writes', async () => {
+it('sends alerts only from the leader if all buckets deny writes until shortly before the deadline', async () => {
   const { clock, aws, gcs, nodes, sent } = await startDaemons(3, CANARY);
   await clock.advance(50 * MINUTE_MS, 6);
   const repairs = [denyWrites(aws), denyWrites(gcs)];
-  await clock.advance(26 * HOUR_MS, 6);
+  await clock.advance(50 * MINUTE_MS, 6);
   for (const repair of repairs) repair();
   await clock.advance(HOUR_MS, 6);
   for (const { end } of nodes) await end();
   expect(sent).toEqual([
     '13:00 vault-0 + aws snapshots',
     '13:00 vault-0 + gcs snapshots',
-    '13:00 vault-0 reminder aws snapshots',
-    '13:00 vault-0 reminder gcs snapshots',
-    '15:00 vault-0 - aws snapshots',
-    '15:00 vault-0 - gcs snapshots',
+    '13:45 vault-0 - aws snapshots',
+    '13:45 vault-0 - gcs snapshots',
   ]);
 });
 
@@ -140,10 +143,10 @@ it('continues an alert on the standbys if the daemon of the leader stops after i
   const sentForAws = sent.filter((line) => line.includes('aws'));
   expect(sentForAws).toEqual([
     '13:00 vault-0 + aws snapshots',
-    '14:30 vault-1 + aws snapshots',
-    '14:30 vault-2 + aws snapshots',
-    '14:30 vault-1 reminder aws snapshots',
-    '14:30 vault-2 reminder aws snapshots',
+    '14:00 vault-1 + aws snapshots',
+    '14:00 vault-2 + aws snapshots',
+    '14:00 vault-1 reminder aws snapshots',
+    '14:00 vault-2 reminder aws snapshots',
     '19:53 vault-1 - aws snapshots',
     '19:53 vault-2 - aws snapshots',
   ]);

@@ -169,11 +169,12 @@ describe('a canary', () => {
     await vault.write('sys/mounts/upgraded', { type: 'kv', options: { version: '1' } });
     const client = openVaultClient({ addr: vault.address, token: testSecret(vault.rootToken) });
     const paths = ['written', 'unwritten'].map((path) => ({ mount: 'upgraded', path }));
+    const readBoth = () => Promise.all(paths.map((path) => client.readCanary(path, NEVER_ABORTED)));
     await client.writeCanary(paths[0]!, { value: 'now' }, NEVER_ABORTED);
-    expect(await client.readCanaries(paths, NEVER_ABORTED)).toEqual([{ value: 'now' }, {}]);
+    expect(await readBoth()).toEqual([{ value: 'now' }, {}]);
     await vault.write('sys/mounts/upgraded/tune', { options: { version: '2' } });
     await vault.write('upgraded/data/ready', { data: { ready: true } });
-    expect(await client.readCanaries(paths, NEVER_ABORTED)).toEqual([{ value: 'now' }, {}]);
+    expect(await readBoth()).toEqual([{ value: 'now' }, {}]);
   });
 
   it('can be in an OpenBao namespace', async () => {

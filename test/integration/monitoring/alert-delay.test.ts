@@ -245,7 +245,7 @@ describe.each(FREQUENCIES)('with an interval of %s, there is no alert', (frequen
     expect(sent).toEqual([]);
   });
 
-  it('if an upload only ends nine minutes after the snapshot became overdue', async () => {
+  it('from the leader if an upload ends nine minutes too late, or from a standby before the deadline', async () => {
     const { bucket, clock, intervalMs, sent, advanceTo, startNode } = createFixture(frequency, {
       canary: CANARY,
     });
@@ -261,11 +261,15 @@ describe.each(FREQUENCIES)('with an interval of %s, there is no alert', (frequen
     await advanceTo(1);
     await upload.begun.promise;
 
-    await clock.advance(intervalMs / 2 + 9 * MINUTE_MS, 4);
+    const uploadMs = intervalMs / 2 + 9 * MINUTE_MS;
+    const quietMs = Math.min(uploadMs, 0.99 * intervalMs);
+    await clock.advance(quietMs, 4);
+    expect(sent).toEqual([]);
+    await clock.advance(uploadMs - quietMs, 4);
     upload.ended.resolve();
     await until('the run to end', async () => loop.state.jobs.snapshot?.total === 1);
 
-    expect(sent).toEqual([]);
+    expect(sent).toEqual(uploadMs > intervalMs ? ['standby: snapshots'] : []);
   });
 });
 

@@ -112,10 +112,6 @@ export class FakeVault implements Vault {
     return this.secrets.get(path) ?? {};
   }
 
-  async readCanaries(paths: readonly CanaryPath[], signal: AbortSignal): Promise<readonly Fields[]> {
-    return await Promise.all(paths.map((path) => this.readCanary(path, signal)));
-  }
-
   async openSnapshot(signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
     this.#record('openSnapshot', signal);
     return this.#send(await this.#playResponse(this.archive, signal), signal);

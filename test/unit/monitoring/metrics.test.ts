@@ -62,6 +62,15 @@ describe('the metrics', () => {
     ]);
   });
 
+  it("show a standby's own problems, but not those that the leader reports", () => {
+    const vault = { ...exampleState().vault, token_failure: ACCESS_DENIED };
+    const destinations = [exampleDestination('s3', { missing: [exampleSnapshot(0).name] })];
+    const samples = samplesIn(renderMetrics([exampleState({ role: 'standby', vault, destinations })], NOW));
+    expect(samples.filter((sample) => sample.startsWith('problem'))).toEqual([
+      'problem{cluster="prod-eu",destination="",topic="token",level="attention"} 1',
+    ]);
+  });
+
   it('omit values that a standby or watcher cannot know', () => {
     const destinations = [exampleDestination('disk', { is_per_node: true })];
     const namesFor = (role: 'standby' | 'watcher') =>

@@ -510,35 +510,21 @@ describe('the list of problems', () => {
     expect(problemsIn(changes)).toEqual(expected);
   });
 
-  const CHECK_LEADER =
-    'run "vault-snapshotd status --cluster prod-eu" on the leader to see the cause, and start its daemon if none is running';
-  it.each<[name: string, Partial<ClusterState>, message: string, fix: string]>([
-    [
-      'what it cannot know without a canary',
-      {},
-      'no new snapshot since 2026-03-30 10:00:00Z',
-      `${CHECK_LEADER}. Its daemon might have stopped, or cannot store snapshots`,
-    ],
-    [
-      'that the daemon on the leader keeps trying',
-      { leader_tried_at: ago(MINUTE_MS) },
-      'no new snapshot since 2026-03-30 10:00:00Z',
-      `${CHECK_LEADER}. Its daemon last tried to take a snapshot at 2026-03-30 11:59:00Z`,
-    ],
-    [
-      'that it has seen no attempt of the leader, and where that is',
-      { leader_tried_at: ago(9 * HOUR_MS), reason: 'the leader is at https://vault-3:8200' },
-      "no new snapshot since 2026-03-30 10:00:00Z: the leader's daemon has recorded no recent attempt",
-      'run "vault-snapshotd status --cluster prod-eu" on the leader to see the cause, and start its daemon if none is running (the leader is at https://vault-3:8200). Its daemon last tried to take a snapshot at 2026-03-30 03:00:00Z',
-    ],
-  ])('shows on every standby %s', (_, changes, message, fix) => {
-    const s3 = exampleDestination('s3', {
-      ...OVERDUE,
-      due_at: ago(2 * HOUR_MS),
-      overdue_at: ago(1.5 * HOUR_MS),
+  it('shows on a standby where to look for the cause, and guesses none', () => {
+    const reason = 'the leader is at https://vault-3:8200';
+    const state = exampleState({
+      role: 'standby',
+      reason,
+      destinations: [exampleDestination('s3', OVERDUE)],
     });
-    const state = exampleState({ role: 'standby', destinations: [s3], ...changes });
-    expect(findProblems(state, NOW)).toMatchObject([{ topic: 'snapshots', destination: 's3', message, fix }]);
+    expect(findProblems(state, NOW)).toMatchObject([
+      {
+        topic: 'snapshots',
+        destination: 's3',
+        message: 'no new snapshot since 2026-03-30 10:00:00Z',
+        fix: `run "vault-snapshotd status --cluster prod-eu" on the leader to see the cause, and start its daemon if none is running (${reason})`,
+      },
+    ]);
   });
 
   it('shows how to replace missing and damaged snapshots', () => {
@@ -771,7 +757,11 @@ describe('alerts from several nodes', () => {
   const sealedNode = { role: 'unknown', vault: { ...VAULT, failure: SEALED } } as const;
   /** Behind a load balancer, a node can only assume that it's the leader. */
   const assumedLeader = { role: 'leader', vault: { ...VAULT, is_assumed: true } } as const;
-  const longOverdue = { due_at: ago(2 * HOUR_MS), overdue_at: ago(1.5 * HOUR_MS) };
+  const longOverdue = {
+    due_at: ago(2 * HOUR_MS),
+    overdue_at: ago(1.5 * HOUR_MS),
+    snapshots: [exampleSnapshot(3 * HOUR_MS, takenBy('b'))],
+  };
   const justOverdue = { due_at: ago(HOUR_MS), overdue_at: ago(HOUR_MS / 2 - 1) };
 
   it.each<[string, Partial<ClusterState>, boolean]>([
@@ -782,7 +772,7 @@ describe('alerts from several nodes', () => {
       'do not come from a standby right after the destination was unreachable',
       {
         role: 'standby',
-        destinations: [overdueBy('b', { ...longOverdue, reachable_since: ago(HOUR_MS / 2) })],
+        destinations: [overdueBy('b', { ...longOverdue, reachable_since: ago(14 * MINUTE_MS) })],
       },
       false,
     ],
@@ -796,7 +786,7 @@ describe('alerts from several nodes', () => {
       {
         role: 'standby',
         destinations: [
-          overdueBy('vault-1', { ...longOverdue, is_per_node: true }),
+          overdueBy('vault-1', { ...longOverdue, snapshots: OVERDUE.snapshots, is_per_node: true }),
           overdueBy('b', { ...longOverdue, failure: ACCESS_DENIED }),
         ],
       },
@@ -808,22 +798,13 @@ describe('alerts from several nodes', () => {
       false,
     ],
     [
-      'do not come from a standby if the leader keeps trying',
+      'come from a standby after the deadline, even if no snapshot is due at a daily destination',
       {
         role: 'standby',
-        leader_tried_at: ago(HOUR_MS),
         destinations: [
-          overdueBy('b', { ...longOverdue, due_at: ago(9 * HOUR_MS), overdue_at: ago(8.5 * HOUR_MS) }),
+          overdueBy('b', longOverdue),
+          exampleDestination('daily', { snapshots: [exampleSnapshot(9 * HOUR_MS)] }),
         ],
-      },
-      false,
-    ],
-    [
-      'come from a standby if the leader has stopped trying, even if another destination is up to date',
-      {
-        role: 'standby',
-        leader_tried_at: ago(2 * HOUR_MS),
-        destinations: [overdueBy('b', longOverdue), exampleDestination('gcs')],
       },
       true,
     ],

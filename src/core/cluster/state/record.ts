@@ -267,7 +267,14 @@ export function withoutFutureTimes(state: ClusterState, now: Date): ClusterState
  * The times in these fields are not corrected even if they are in the future, because they are either copied
  * from stored files or derived from other fields.
  */
-const FIELDS_WITH_FUTURE_TIMES = ['taken_at', 'manifest', 'catalog', 'due_at', 'overdue_at'];
+const FIELDS_WITH_FUTURE_TIMES = [
+  'taken_at',
+  'manifest',
+  'catalog',
+  'due_at',
+  'overdue_at',
+  'announcement_expires_at',
+];
 
 function replaceFutureTimes<Value>(value: Value, latestPlausible: Time, replacement: Time): Value {
   if (typeof value === 'string')

@@ -8,6 +8,7 @@ import {
   type DestinationState,
   isJobRunning,
   type JobState,
+  toFailure,
   toTime,
   withLocations,
 } from './cluster-state.ts';
@@ -73,7 +74,7 @@ export function openStateFile(cluster: Cluster, fingerprint: string, file: Saved
         ...saved.state,
         cluster: cluster.name || saved.state.cluster,
         destinations: withInterruptedAliases(saved.state, cluster),
-        jobs: failInterruptedRuns(saved.state.jobs),
+        jobs: failInterruptedRuns(withKillAsCause(saved.state.jobs)),
       };
       const state = withLocations(loaded, saved.at, locationsOf(cluster), cluster.clock.now().toISOString());
       if (saved.version === VERSION && saved.fingerprint === fingerprint) fillCaches(cluster, state);
@@ -149,6 +150,21 @@ function withInterruptedAliases(
     const error = new SnapshotError('failed', message, { advice: advise`run ${cli('snapshot')}` });
     return withStepResult(destination, 'alias_failure', error, cluster.clock.now());
   });
+}
+
+/**
+ * Records that the last process was killed during a snapshot, if the run before has failed, too. After a single
+ * kill, such as a power failure, the retry gets its chance without an alert.
+ */
+function withKillAsCause(jobs: ClusterState['jobs']): ClusterState['jobs'] {
+  const { snapshot: job } = jobs;
+  if (!job || !isJobRunning(job) || job.failures === 0) return jobs;
+  // Each destination already has the snapshot, or a cause of its own.
+  if (job.pending.every((name) => job.errors[name])) return jobs;
+  const error = new SnapshotError('no_daemon', 'the daemon was killed during a snapshot', {
+    advice: "check the system's log for what has killed it, such as a memory limit",
+  });
+  return { ...jobs, snapshot: { ...job, failure: toFailure(error, new Date(job.started_at), job.failure) } };
 }
 
 /**

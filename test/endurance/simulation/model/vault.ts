@@ -49,10 +49,6 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
       await respond(signal);
       return contents.secrets.get(path) ?? {};
     },
-    async readCanaries(paths, signal) {
-      await respond(signal);
-      return paths.map(({ path }) => contents.secrets.get(path) ?? {});
-    },
     internals: () => {
       throw new Error('a simulated Vault has no session');
     },

@@ -1,5 +1,5 @@
-// Besides the canary, the leader's daemon writes its latest snapshot and the time of its last attempt to
-// Vault. A standby cannot see the leader's disk, so this is how it knows whether snapshots are still taken.
+// Besides the canary, the leader's daemon announces its latest snapshot in Vault. A standby cannot see the
+// leader's disk, so this is how it knows whether snapshots are still taken.
 
 import { expect, it, onTestFinished } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
@@ -18,7 +18,7 @@ import {
   runFor,
   snapshotNamesIn,
   startLoop,
-  startLoopWithRunningClock,
+  taskOf,
 } from '../../../support/fixtures/cluster-fixture.ts';
 
 const CANARY = { mount: 'secret', path: 'canary', required: false };
@@ -44,8 +44,8 @@ async function createLeaderAndStandby(everyMs = HOUR_MS) {
   return { clock, disk: disks[0]!, leader: leader!, standby: standby! };
 }
 
-it('shows a standby the last attempt and the latest snapshot of the leader, even if every destination denies uploads', async () => {
-  const { clock, disk, leader, standby } = await createLeaderAndStandby();
+it('shows a standby the latest snapshot of the leader, even if every destination denies uploads', async () => {
+  const { disk, leader, standby } = await createLeaderAndStandby();
   await runFor(leader, HOUR_MS / 2);
   const [name] = snapshotNamesIn(disk);
   const originalStep = disk.step.bind(disk);
@@ -55,20 +55,26 @@ it('shows a standby the last attempt and the latest snapshot of the leader, even
   };
   await runFor(leader, 3 * HOUR_MS);
 
-  const { leader_tried_at = '', destinations } = await checkNow(standby);
-  expect(clock.now().getTime() - Date.parse(leader_tried_at)).toBeLessThanOrEqual(HOUR_MS);
+  const { destinations } = await checkNow(standby);
   expect(destinations[0]?.last).toMatchObject({ name, taken_at: '2026-03-01T12:00:00.000Z' });
 });
 
-it('shows a standby that the leader is alive while an upload takes hours', async () => {
-  const { clock, disk, leader, standby } = await createLeaderAndStandby(DAY_MS);
+it('shows a standby that the leader skips a snapshot that became due during an upload', async () => {
+  const { clock, disk, leader, standby } = await createLeaderAndStandby();
+  const finishUpload = Promise.withResolvers<void>();
+  const uploadStarted = Promise.withResolvers<void>();
   disk.step = async (stepName) => {
-    if (stepName === 'open') throw new SnapshotError('storage_unavailable', 'disk: down');
+    if (stepName !== 'open') return;
+    uploadStarted.resolve();
+    await finishUpload.promise;
   };
-  startLoopWithRunningClock(leader, [snapshotJob(leader.cluster)]);
-  await clock.advance(5.5 * HOUR_MS);
-  const { leader_tried_at = '' } = await checkNow(standby);
-  expect(clock.now().getTime() - Date.parse(leader_tried_at)).toBeLessThanOrEqual(2 * HOUR_MS);
+  const running = snapshotJob(leader.cluster).run(taskOf(await checkNow(leader)));
+  await uploadStarted.promise;
+  await clock.advance(61 * MINUTE_MS, 0);
+  finishUpload.resolve();
+  await running;
+
+  expect((await checkNow(standby)).destinations[0]?.due_at).toBe('2026-03-01T14:00:00.000Z');
 });
 
 it('does not make a standby forget the latest snapshot when a restore replaces the canary', async () => {
@@ -76,11 +82,10 @@ it('does not make a standby forget the latest snapshot when a restore replaces t
   await runFor(leader, HOUR_MS / 2);
   const restoredSecrets = new Map(leader.vault.secrets);
   await runFor(leader, HOUR_MS);
-  const before = await checkNow(standby);
+  await checkNow(standby);
 
   standby.vault.secrets = restoredSecrets;
-  const { leader_tried_at, destinations } = await checkNow(standby);
-  expect(leader_tried_at).toBe(before.leader_tried_at);
+  const { destinations } = await checkNow(standby);
   expect(destinations[0]?.last?.taken_at).toBe('2026-03-01T13:00:00.000Z');
 });
 
@@ -113,7 +118,7 @@ it('shows a standby each scheduled snapshot within a minute, and a manual one wi
   expect(latest()).toBe('2026-03-01T13:02:00.000Z');
 });
 
-it("makes a standby alert an hour and a half after the last attempt of the leader's daemon", async () => {
+it("makes a standby alert at the deadline, although the leader's daemon keeps trying", async () => {
   const { clock, disk, leader, standby } = await createLeaderAndStandby();
   const [leaderDaemon, standbyDaemon] = [startLoop(leader), startLoop(standby)];
   onTestFinished(standbyDaemon.stop);
@@ -121,9 +126,7 @@ it("makes a standby alert an hour and a half after the last attempt of the leade
   disk.step = async (stepName) => {
     if (stepName === 'open') throw new SnapshotError('storage_denied', 'disk: denied');
   };
-  // The leader's last attempt is a manual one, at a time when no snapshot is due.
-  await leaderDaemon.snapshots.request();
-  await leaderDaemon.stop();
+  onTestFinished(leaderDaemon.stop);
 
   const alerts = () => {
     const { state } = standbyDaemon.loop;
@@ -133,12 +136,10 @@ it("makes a standby alert an hour and a half after the last attempt of the leade
       .map(({ message }) => message);
   };
 
-  await clock.advance(89 * MINUTE_MS);
+  await clock.advance(69 * MINUTE_MS, 2);
   expect(alerts()).toEqual([]);
-  await clock.advance(MINUTE_MS);
-  expect(alerts()).toEqual([
-    "no new snapshot since 2026-03-01 12:00:00Z: the leader's daemon has recorded no recent attempt",
-  ]);
+  await clock.advance(MINUTE_MS, 2);
+  expect(alerts()).toEqual(['no new snapshot since 2026-03-01 12:00:00Z']);
 });
 
 it.each([

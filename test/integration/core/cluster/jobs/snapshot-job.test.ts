@@ -557,7 +557,12 @@ describe('the canary', () => {
     expect(calls.slice(calls.indexOf('writeCanary'))[1]).toBe('openSnapshot');
     const fields = { value: '1772366400', round_id: '20260301T120000000Z' };
     // The second write shows other nodes that the snapshot is stored.
-    const latest = { name: snapshot?.name, node: 'vault-0', taken_at: '2026-03-01T12:00:00.000Z' };
+    const latest = {
+      name: snapshot?.name,
+      node: 'vault-0',
+      taken_at: '2026-03-01T12:00:00.000Z',
+      stored_at: '2026-03-01T12:00:00.000Z',
+    };
     expect(fixture.vault.canaries).toEqual([
       { place: canary, fields },
       { place: { mount: 'secret', path: 'check_timestamp-latest' }, fields: latest },

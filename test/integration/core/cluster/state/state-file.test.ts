@@ -57,6 +57,52 @@ it('loads a state file of version 2.3.0, and still reports its problems', async 
   ]);
 });
 
+// The code of version 2.4.0 has written this file on a standby with a canary.
+it("loads a state file of version 2.4.0, and only forgets the leader's last attempt", async () => {
+  const { cluster, log } = await createClusterFixture([
+    destinationOf(new MemoryStorage({ name: 'aws' }), { isWriteOnly: true }),
+  ]);
+  const path = join(import.meta.dirname, 'state-2.4.0.json');
+  const file = new SavedFile({
+    path: async () => path,
+    owner: { host: 'vault-1', pid: 1, startedMs: 0 },
+    log,
+  });
+
+  const state = await openStateFile(cluster, '', file).load();
+
+  expect(state.destinations).toMatchObject([{ last: { taken_at: '2026-03-01T12:00:00.000Z' } }]);
+  expect(state).not.toHaveProperty('leader_tried_at');
+  expect(log.lines).toEqual([]);
+});
+
+it.each([
+  { when: 'once', job: { failures: 0, pending: ['aws'] }, expected: [] },
+  { when: 'after its upload', job: { failures: 1, pending: [] }, expected: [] },
+  {
+    when: 'again',
+    job: { failures: 1, pending: ['aws'] },
+    expected: ['failing: no snapshot yet: the daemon was killed during a snapshot'],
+  },
+])('reports $expected.length problems if a snapshot run was killed $when', async ({ job, expected }) => {
+  const fixture = await createClusterFixture([destinationOf(new MemoryStorage({ name: 'aws' }))]);
+  const { cluster, clock, directory, log } = fixture;
+  const owner = { host: 'vault-0', pid: 1, startedMs: 0 };
+  const file = openStateFile(
+    cluster,
+    '',
+    new SavedFile({ path: async () => join(directory, 'state.json'), owner, log }),
+  );
+  await file.save({
+    ...(await checkNow(fixture)),
+    jobs: { snapshot: exampleJob({ ...job, ended_at: undefined }) },
+  });
+
+  const problems = findProblems(await checkNow({ ...fixture, state: await file.load() }), clock.now());
+
+  expect(problems.map(({ level, message }) => `${level}: ${message}`)).toEqual(expected);
+});
+
 it('needs less than 2 kB for each loaded snapshot, so that many clusters fit after a restart', async () => {
   const { cluster, directory, log } = await createClusterFixture([
     destinationOf(new MemoryStorage({ name: 'aws' })),

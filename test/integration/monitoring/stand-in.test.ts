@@ -8,7 +8,7 @@ import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
 import type { Destination } from '../../../src/core/cluster/cluster.ts';
 import type { Job, Task } from '../../../src/core/cluster/jobs/job.ts';
 import { snapshotJob } from '../../../src/core/cluster/jobs/snapshot-job.ts';
-import { SnapshotError, toFault } from '../../../src/errors.ts';
+import { type ErrorCode, SnapshotError, toFault } from '../../../src/errors.ts';
 import type { Alert } from '../../../src/monitoring/alerts/message.ts';
 import { Notifier, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
 import { renderMetrics } from '../../../src/monitoring/metrics.ts';
@@ -126,6 +126,46 @@ describe("while the leader's daemon is stopped, a standby", () => {
     expect(sent).toEqual(['14:00 b + stand_in', expect.stringContaining('b - stand_in')]);
   });
 
+  it.each([
+    'after a restore',
+    'on request',
+  ] as const)("does not mistake a recovery's snapshot for the return of that daemon: %s", async (reason) => {
+    const { start, advanceTo, snapshots, bucket, clock, sent } = await createAbandonedCluster();
+    await start('b');
+    await advanceTo('14:20');
+    addSnapshot(bucket, clock.now(), {
+      node: 'leader',
+      reason,
+      keep: { until: '2026-03-08T14:20:00.000Z', also: [] },
+    });
+    await advanceTo('15:20');
+    expect(snapshots().at(-1)).toBe('15:15 b');
+    expect(sent).toEqual(['14:00 b + stand_in']);
+  });
+
+  it('keeps the start of its problem, even if the leader has never stored a snapshot', async () => {
+    const { start, advanceTo } = createFixture();
+    const { loop } = await start('b');
+    await advanceTo('15:20');
+    expect(findProblems(loop.state, new Date(loop.state.at))).toMatchObject([
+      { topic: 'stand_in', since: '2026-03-01T13:00:00.000Z' },
+    ]);
+  });
+
+  it('hands back to a leader whose upload was running when it began, even if its own ends much later', async () => {
+    const { start, advanceTo, bucket, sent } = await createAbandonedCluster();
+    const { loop } = await start('b');
+    await advanceTo('14:50');
+    const setArrival = (name: string | undefined, time: string) => {
+      const key = `snaps/${name}`;
+      bucket.objects.set(key, { ...bucket.objects.get(key)!, modifiedAt: new Date(`2026-03-01T${time}Z`) });
+    };
+    setArrival(addSnapshot(bucket, new Date('2026-03-01T13:00Z'), { node: 'leader' }), '14:05');
+    setArrival(loop.state.destinations[0]!.latest_upload, '14:45');
+    await advanceTo('14:59');
+    expect(sent.map((line) => line.slice(6))).toEqual(['b + stand_in', 'b - stand_in']);
+  });
+
   it('reports a loss, which stays open when the leader is back', async () => {
     const { start, advanceTo, bucket, sent } = await createAbandonedCluster();
     await start('b');
@@ -172,11 +212,11 @@ describe("while the leader's daemon is stopped, a standby", () => {
       'b + stand_in',
     ]);
     expect(alerts.find(({ topic }) => topic === 'stand_in')?.fix).toContain(
-      'no snapshots arrive at disk, blind, static',
+      'Only the leader can store snapshots at disk, blind, static',
     );
   });
 
-  it('alerts on time with the reason if it cannot reach the leader, and never writes the canary', async () => {
+  it('alerts on time with the reason if it cannot reach the leader', async () => {
     const { start, advanceTo, sent, alerts } = await createAbandonedCluster(CANARY);
     const { vault } = await start('b');
     vault.routeToLeader = UNREACHABLE;
@@ -186,7 +226,6 @@ describe("while the leader's daemon is stopped, a standby", () => {
     expect(alerts).toMatchObject([
       { level: 'failing', message: expect.stringMatching(/b cannot stand in: vault: connection refused$/) },
     ]);
-    expect(vault.canaries).toEqual([]);
   });
 
   it('takes a snapshot right after its election, although it has failed to stand in', async () => {
@@ -299,6 +338,74 @@ describe("while the leader's daemon is stopped, a standby", () => {
   });
 });
 
+it('stands in at the deadline for a leader that keeps trying, but cannot reach the bucket', async () => {
+  const { start, advanceTo, snapshots, sent } = await createAbandonedCluster(CANARY);
+  await start('leader', { changes: failingWith('storage_denied') });
+  await start('b');
+  await advanceTo('15:20');
+  expect(snapshots()).toEqual(['12:00 leader', '14:00 b', '15:15 b']);
+  expect(sent.filter((line) => line.includes(' b '))).toEqual(['14:00 b + stand_in']);
+});
+
+describe('a standby that cannot list the bucket', () => {
+  it.each([
+    'storage_unavailable',
+    'storage_denied',
+  ] as const)('alerts at the deadline, and names itself: %s', async (code) => {
+    const { start, advanceTo, bucket, sent, alerts } = await createAbandonedCluster();
+    await start('b');
+    await advanceTo('12:10');
+    bucket.step = () => Promise.reject(new SnapshotError(code, 'no access'));
+    await advanceTo('14:05');
+    expect(sent.filter((line) => line.includes('snapshots'))).toEqual(['14:00 b + snapshots aws']);
+    expect(alerts.at(-1)).toMatchObject({
+      level: 'failing',
+      message: 'b cannot check the destination: no access',
+    });
+  });
+
+  it('only warns for as long as the leader announces snapshots', async () => {
+    const { start, advanceTo, sent } = createFixture(CANARY);
+    const leader = await start('leader');
+    await start('b', { changes: failingWith('storage_unavailable') });
+    await advanceTo('14:10');
+    await leader.stop();
+    await advanceTo('16:05');
+    expect(sent).toEqual(['13:00 b + access aws', '16:00 b + snapshots aws']);
+  });
+});
+
+describe('a standby with "write_only"', () => {
+  const changes = { isWriteOnly: true };
+
+  it.each([
+    ['without a canary', undefined, ['attention: Vault on b: sealed']],
+    [
+      'with a canary',
+      CANARY,
+      ['attention: Vault on b: sealed', 'failing: cannot check for new snapshots: Vault on b: sealed'],
+    ],
+  ])('only reports its sealed Vault after an hour %s', async (_, canary, expected) => {
+    const { start, advanceTo, alerts } = createFixture(canary);
+    await start('leader', { changes });
+    const { vault } = await start('b', { changes });
+    await advanceTo('13:10');
+    vault.leaderships = [SEALED];
+    await advanceTo('14:09');
+    expect(alerts).toEqual([]);
+    await advanceTo('15:05');
+    expect(alerts.map(({ level, message }) => `${level}: ${message}`)).toEqual(expected);
+  });
+
+  it('gives the leader two grace periods to replace an old announcement if it is a new node', async () => {
+    const { start, advanceTo, sent } = await createAbandonedCluster(CANARY);
+    await advanceTo('15:00');
+    await start('b', { changes });
+    await advanceTo('16:05');
+    expect(sent).toEqual(['16:00 b + snapshots aws']);
+  });
+});
+
 it('leaves the first snapshot after an outage of Vault to the leader', async () => {
   const { start, advanceTo, snapshots } = createFixture();
   const leader = await start('leader');
@@ -401,6 +508,13 @@ async function createAbandonedCluster(canary?: typeof CANARY) {
   await fixture.advanceTo('12:01');
   await leader.stop();
   return fixture;
+}
+
+/** Returns the settings of a node whose requests to the bucket all fail. */
+function failingWith(code: ErrorCode): Partial<Destination> {
+  const storage = new MemoryStorage({ name: 'aws' });
+  storage.step = () => Promise.reject(new SnapshotError(code, 'no access'));
+  return { storage };
 }
 
 /** Denies each upload whose key contains this text, until the returned function is called. */

@@ -371,7 +371,28 @@ describe('a standby that cannot list the bucket', () => {
     await advanceTo('14:10');
     await leader.stop();
     await advanceTo('16:05');
-    expect(sent).toEqual(['13:00 b + access aws', '16:00 b + snapshots aws']);
+    await start('leader');
+    await advanceTo('16:10');
+    expect(sent).toEqual([
+      '13:00 b + access aws',
+      '16:00 b + snapshots aws',
+      expect.stringContaining('b - snapshots aws'),
+    ]);
+  });
+
+  it('still only warns while its Vault restarts, and after a restore has rolled the announcement back', async () => {
+    const { start, advanceTo, sent } = createFixture(CANARY);
+    await start('leader');
+    const { vault } = await start('b', { changes: failingWith('storage_unavailable') });
+    await advanceTo('12:05');
+    const restored = new Map(vault.secrets);
+    await advanceTo('14:05');
+    vault.leaderships = [SEALED];
+    await advanceTo('14:08');
+    vault.leaderships = [STANDBY];
+    vault.secrets = restored;
+    await advanceTo('14:12');
+    expect(sent).toEqual(['13:00 b + access aws']);
   });
 });
 
@@ -395,6 +416,18 @@ describe('a standby with "write_only"', () => {
     expect(alerts).toEqual([]);
     await advanceTo('15:05');
     expect(alerts.map(({ level, message }) => `${level}: ${message}`)).toEqual(expected);
+  });
+
+  it('does not alert from its saved state until it has been unable to read the announcement for a while', async () => {
+    const { start, advanceTo, sent } = await createAbandonedCluster(CANARY);
+    const { loop, stop } = await start('b', { changes });
+    await advanceTo('12:05');
+    await stop();
+    await advanceTo('18:00');
+    const { vault } = await start('b', { changes, state: loop.state });
+    vault.readCanary = () => Promise.reject(UNREACHABLE);
+    await advanceTo('18:20');
+    expect(sent).toEqual(['18:15 b + snapshots aws']);
   });
 
   it('gives the leader two grace periods to replace an old announcement if it is a new node', async () => {

@@ -31,6 +31,7 @@ const SavedStateSchema = v.omit(ClusterStateSchema, [
   'reason',
   'leads_without_gap_since',
   'standby_since',
+  'announcement_unread_since',
 ]);
 
 export const StateFileSchema = v.variant('format', [
@@ -112,6 +113,7 @@ function toSavedState(fullState: ClusterState) {
     reason,
     leads_without_gap_since,
     standby_since,
+    announcement_unread_since,
     disks,
     vault,
     destinations,
@@ -161,7 +163,7 @@ function withKillAsCause(jobs: ClusterState['jobs']): ClusterState['jobs'] {
   if (!job || !isJobRunning(job) || job.failures === 0) return jobs;
   // Each destination already has the snapshot, or a cause of its own.
   if (job.pending.every((name) => job.errors[name])) return jobs;
-  const error = new SnapshotError('no_daemon', 'the daemon was killed during a snapshot', {
+  const error = new SnapshotError('failed', 'the daemon was killed during a snapshot', {
     advice: "check the system's log for what has killed it, such as a memory limit",
   });
   return { ...jobs, snapshot: { ...job, failure: toFailure(error, new Date(job.started_at), job.failure) } };

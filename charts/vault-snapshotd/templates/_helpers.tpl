@@ -41,6 +41,17 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{ required "image.repository is missing: build the image, push it to your registry (docs/kubernetes.md), and set its name" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
+{{/* Converts a duration such as "1h30m" to whole seconds. Units below a millisecond are ignored. */}}
+{{- define "snapshotd.seconds" -}}
+{{- $secondsPerUnit := dict "ms" 0.001 "s" 1 "m" 60 "h" 3600 "d" 86400 "w" 604800 }}
+{{- $seconds := 0 }}
+{{- range regexFindAll "[0-9.]+(ms|[smhdw])" (toString .) -1 }}
+  {{- $unit := regexFind "[a-z]+" . }}
+  {{- $seconds = mulf (trimSuffix $unit .) (get $secondsPerUnit $unit) | addf $seconds }}
+{{- end }}
+{{- int $seconds }}
+{{- end }}
+
 {{/* The scheme of the status and metrics port. */}}
 {{- define "snapshotd.scheme" -}}
 {{ if (.Values.config.listen).tls }}https{{ else }}http{{ end }}

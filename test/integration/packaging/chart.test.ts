@@ -354,6 +354,20 @@ describe('the Helm chart', () => {
     });
   });
 
+  it.each([
+    ['cronjob', 7_200, 'config.frequency=1h'],
+    ['cronjob', 3_690, 'config.snapshot_timeout=90s'],
+    ['cronjob', 3_690, 'config.snapshot_timeout=90000ms'],
+    ['cronjob', 16_200, 'config.snapshot_timeout=3h30m'],
+    ['cronjob', 1_256_400, 'config.snapshot_timeout=2w0.5d'],
+    ['drill', 43_200, 'config.snapshot_timeout=90s'],
+  ])('ends a job in %s mode after %i seconds with %s', async (mode, activeDeadlineSeconds, setting) => {
+    const manifests = await render(mode, '--set', setting);
+    expect(manifests.find(({ kind }) => kind === 'CronJob')?.spec).toMatchObject({
+      jobTemplate: { spec: { activeDeadlineSeconds } },
+    });
+  });
+
   it.each(['deployment', 'drill'])('annotates every resource in %s mode', async (mode) => {
     const settings =
       'commonAnnotations.team=security,serviceMonitor.enabled=true,prometheusRule.enabled=true';

@@ -536,6 +536,32 @@ itConcurrent(
       /destination_snapshots\S+ 1$/m.test((await kubernetes.request('GET', metrics)).text),
     );
 
+    // A job keeps its wrong image after the values are corrected, and blocks all later jobs until its deadline.
+    const everyMinute = { mode: 'cronjob', cronjob: { schedule: '* * * * *' } };
+    const install = (...args: readonly string[]) =>
+      operator.install('vault-snapshotd', 'values.yaml', everyMinute, '--no-hooks', ...args);
+    const readCronJob = (path: string) =>
+      operator.kubectl('get', 'cronjob/vault-snapshotd', `--output=jsonpath={${path}}`);
+    await install('--set=image.tag=wrong,image.pullPolicy=Never');
+    const stuckJob = await until(
+      'a scheduled job',
+      async () => (await readCronJob('.status.active[*].name')) || false,
+    );
+    await install();
+    await until('a blocked job', async () =>
+      (await operator.kubectl('events', '--for=cronjob/vault-snapshotd')).includes('JobAlreadyActive'),
+    );
+    expect(await operator.snapshots()).toHaveLength(1);
+    // Shorten the chart's deadline instead of waiting for two hours.
+    const shorten = [
+      { op: 'test', path: '/spec/activeDeadlineSeconds', value: 7_200 },
+      { op: 'replace', path: '/spec/activeDeadlineSeconds', value: 1 },
+    ];
+    await operator.kubectl('patch', 'job', stuckJob, '--type=json', `--patch=${JSON.stringify(shorten)}`);
+    await until('snapshots to resume', async () => (await operator.snapshots()).length > 1);
+    await install('--set=cronjob.suspend=true');
+    await until('the last job to end', async () => (await readCronJob('.status.active')) === '');
+
     // A release with another name has its own service account, which the role must allow.
     const hourly = { mode: 'cronjob', cronjob: { suspend: true }, persistence: { enabled: false } };
     await operator.install('hourly', 'values.yaml', { ...hourly, serviceAccount: { audience: 'vault' } });

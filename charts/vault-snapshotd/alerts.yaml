@@ -3,10 +3,13 @@
 groups:
   - name: vault-snapshotd
     rules:
-      # The most important rule. The metric already includes the schedule and time for retries.
+      # The most important rule. The metrics already include the schedule and a grace period for retries. This takes
+      # the latest due time, because a standby can lag behind, and the shortest grace period, because a new leader
+      # extends its own.
       - alert: VaultSnapshotOverdue
         expr: >-
-          time() - max by (cluster, destination) (vault_snapshotd_destination_overdue_timestamp_seconds) > 0
+          time() - max by (cluster, destination) (vault_snapshotd_destination_due_timestamp_seconds)
+          - min by (cluster, destination) (vault_snapshotd_destination_overdue_timestamp_seconds - vault_snapshotd_destination_due_timestamp_seconds) > 0
         for: 1m
         labels:
           severity: critical
@@ -24,16 +27,23 @@ groups:
           summary: 'Vault snapshots of {{ $labels.cluster }} are {{ $labels.topic }} at {{ $labels.destination }}'
           description: 'Stored snapshots of cluster {{ $labels.cluster }} are {{ $labels.topic }} at destination {{ $labels.destination }}. Run "vault-snapshotd status" on the leader to see which ones, and the fix.'
           runbook_url: /usr/share/doc/vault-snapshotd/docs/troubleshooting.md#snapshots-are-missing
-      # All other problems, even before a snapshot is overdue.
+      # All other problems, even before a snapshot is overdue. Like the daemon, this gives a node an hour to reboot and
+      # be unsealed. The nodes are in the description instead of a label, so that they share one alert.
       - alert: VaultSnapshotProblem
         expr: >-
-          max by (cluster, destination, topic) (vault_snapshotd_problem unless vault_snapshotd_problem{topic=~"missing|damaged", level="failing"})
+          max by (cluster, destination, topic) (vault_snapshotd_problem
+          unless vault_snapshotd_problem{topic=~"missing|damaged", level="failing"}
+          unless (vault_snapshotd_problem{topic="vault", level="attention"} unless on (cluster, job, instance) vault_snapshotd_vault_up offset 1h == 0))
         for: 1m
         labels:
           severity: warning
         annotations:
           summary: 'Problem with the Vault snapshots of {{ $labels.cluster }}: {{ $labels.topic }}'
-          description: 'Cluster {{ $labels.cluster }} has a problem{{ if $labels.destination }} at destination {{ $labels.destination }}{{ end }} ({{ $labels.topic }}). Run "vault-snapshotd status" on the leader to see the cause and the fix.'
+          description: >-
+            Cluster {{ $labels.cluster }} has a problem{{ if $labels.destination }} at destination {{ $labels.destination }}{{ end }} ({{ $labels.topic }}).
+            {{- $nodes := printf "vault_snapshotd_problem{cluster=%q, destination=%q, topic=%q}" $labels.cluster $labels.destination $labels.topic | query | sortByLabel "instance" }}
+            Run "vault-snapshotd status" on {{ range $index, $node := $nodes }}{{ if $index }} or {{ end }}{{ $node | label "instance" }}{{ else }}each node{{ end }}
+            to see the cause and the fix.
           runbook_url: /usr/share/doc/vault-snapshotd/docs/troubleshooting.md
       - alert: VaultSnapshotsStopped
         expr: >-
@@ -43,7 +53,7 @@ groups:
           severity: critical
         annotations:
           summary: 'No daemon is taking Vault snapshots of {{ $labels.cluster }}'
-          description: 'No daemon of cluster {{ $labels.cluster }} is running on the leader, and no standby stands in. Vault is sealed or has no leader, or the leader''s daemon has stopped.'
+          description: 'No daemon of cluster {{ $labels.cluster }} is running on the leader, and no standby stands in. Vault is sealed or has no leader, or the leader''s daemon has stopped or cannot be scraped.'
           runbook_url: /usr/share/doc/vault-snapshotd/docs/troubleshooting.md#no-daemon-is-running
       - alert: VaultSnapshotDrillOverdue
         expr: >-

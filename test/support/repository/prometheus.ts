@@ -12,7 +12,10 @@ const FOLDER = join(ROOT, 'packaging/monitoring');
 export const RULES_FILE = join(FOLDER, 'alerts.yaml');
 
 interface Panel {
-  readonly targets?: readonly { readonly expr: string; readonly refId: string }[];
+  readonly type: string;
+  readonly title: string;
+  readonly targets?: readonly { readonly expr: string; readonly instant?: boolean }[];
+  readonly fieldConfig?: { readonly defaults: object };
 }
 
 export const DASHBOARD: {
@@ -33,6 +36,8 @@ export async function promtool(args: readonly string[], file: unknown): Promise<
 
 export interface ScrapedDaemon {
   readonly states: readonly ClusterState[];
+  /** The daemon started this long before the alerts are evaluated. The default is two hours. */
+  readonly startedMinutesAgo?: number;
   /** The daemon stopped this long before the alerts are evaluated. */
   readonly endedMinutesAgo?: number;
   /** The clusters that the daemon reported from a previous pod, until half an hour before the evaluation. */
@@ -40,24 +45,22 @@ export interface ScrapedDaemon {
 }
 
 /**
- * promtool starts at 1970-01-01, which means "never" in our metrics. So the alerts are evaluated an hour
+ * promtool starts at 1970-01-01, which means "never" in our metrics. So the alerts are evaluated two hours
  * later.
  */
-const EVALUATION_MINUTE = 60;
+const EVALUATION_MINUTE = 120;
 
-/** Fails unless exactly these alerts of our rules fire in Prometheus, such as `Overdue prod-eu s3`. */
+/**
+ * Fails unless exactly these alerts of our rules fire in Prometheus, such as `Overdue prod-eu s3`, and the dashboard
+ * shows the same destinations as overdue. If no alert is expected, none may have fired earlier either.
+ */
 export async function expectAlerts(
   daemons: Readonly<Record<string, ScrapedDaemon>>,
   expected: readonly string[],
 ): Promise<void> {
-  const seriesOf = (states: readonly ClusterState[], instance: string, pod: string, minutesAgo: number) =>
-    samplesOf(renderMetrics(states, NOW)).map(([name, value]) => ({
-      series: name.replace('}', `,job="vault-snapshotd",instance="${instance}",pod="${pod}"}`),
-      values: `${toPromtoolTime(name, value)}x${EVALUATION_MINUTE - minutesAgo}`,
-    }));
-  const series = Object.entries(daemons).flatMap(([instance, { states, endedMinutesAgo = 0, former }]) => [
-    ...seriesOf(states, instance, 'new', endedMinutesAgo),
-    ...(former ? seriesOf(former, instance, 'old', 30) : []),
+  const series = Object.entries(daemons).flatMap(([instance, daemon]) => [
+    ...seriesOf(daemon, instance, 'new'),
+    ...(daemon.former ? seriesOf({ states: daemon.former, endedMinutesAgo: 30 }, instance, 'old') : []),
   ]);
   const wanted = expected.map((line) => {
     const [alert, cluster, destination] = line.split(' ');
@@ -65,11 +68,21 @@ export async function expectAlerts(
     const pairs = Object.entries(labels).flatMap(([name, value]) => (value ? `${name}="${value}"` : []));
     return { labels: `{${pairs.join()}}`, value: 1 };
   });
-  const expr = 'group by (alertname, cluster, destination) (ALERTS{alertstate="firing"})';
+  const firing = 'ALERTS{alertstate="firing"}';
+  const alerts = expected.length > 0 ? firing : `last_over_time(${firing}[${EVALUATION_MINUTE}m])`;
+  const panel = DASHBOARD.panels.find(({ title }) => title === 'Snapshots')!;
+  const overdueTiles = `(${panel.targets![0]!.expr.replaceAll('$cluster', '.*')}) == 1`;
+  const queries = [
+    { expr: `count by (alertname, cluster, destination) (${alerts})`, exp_samples: wanted },
+    {
+      expr: `label_replace(${overdueTiles}, "alertname", "VaultSnapshotOverdue", "", "")`,
+      exp_samples: wanted.filter(({ labels }) => labels.includes('VaultSnapshotOverdue')),
+    },
+  ];
   const test = {
     interval: '1m',
     input_series: series,
-    promql_expr_test: [{ expr, eval_time: `${EVALUATION_MINUTE}m`, exp_samples: wanted }],
+    promql_expr_test: queries.map((query) => ({ ...query, eval_time: `${EVALUATION_MINUTE}m` })),
   };
   const output = await promtool(['test', 'rules'], {
     rule_files: [RULES_FILE],
@@ -77,6 +90,15 @@ export async function expectAlerts(
     tests: [test],
   });
   if (!output.includes('SUCCESS')) throw new Error(output);
+}
+
+function seriesOf(daemon: ScrapedDaemon, instance: string, pod: string): readonly object[] {
+  const { states, startedMinutesAgo = EVALUATION_MINUTE, endedMinutesAgo = 0 } = daemon;
+  const gap = '_ '.repeat(EVALUATION_MINUTE - startedMinutesAgo);
+  return samplesOf(renderMetrics(states, NOW)).map(([name, value]) => ({
+    series: name.replace('}', `,job="vault-snapshotd",instance="${instance}",pod="${pod}"}`),
+    values: `${gap}${toPromtoolTime(name, value)}x${startedMinutesAgo - endedMinutesAgo} stale`,
+  }));
 }
 
 function samplesOf(text: string): readonly (readonly [series: string, value: number])[] {

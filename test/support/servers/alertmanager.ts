@@ -47,9 +47,9 @@ export async function startAlertmanager(): Promise<Alertmanager> {
   return { ...(await startServer('unshare', command, directory)), pagerDuty, slack };
 }
 
-/** Starts Prometheus, which scrapes the address `target` and evaluates the text `rules` every second. */
+/** Starts Prometheus, which scrapes the addresses `targets` and evaluates the text `rules` every second. */
 export async function startPrometheus(
-  target: string,
+  targets: readonly string[],
   rules: string,
   alertmanager: MonitoringServer,
 ): Promise<MonitoringServer> {
@@ -57,7 +57,7 @@ export async function startPrometheus(
   const settings = {
     global: { scrape_interval: '1s', evaluation_interval: '1s' },
     rule_files: ['alerts.yaml'],
-    scrape_configs: [{ job_name: 'vault-snapshotd', static_configs: [{ targets: [target] }] }],
+    scrape_configs: [{ job_name: 'vault-snapshotd', static_configs: [{ targets }] }],
     alerting: { alertmanagers: [{ static_configs: [{ targets: [alertmanager.address] }] }] },
   };
   const config = join(directory, 'prometheus.yaml');

@@ -16,8 +16,12 @@ import {
   SUCCESSFUL_DRILL,
 } from '../../support/fixtures/example-states.ts';
 import { serve } from '../../support/helpers/serve.ts';
-import { EXPRESSIONS, RULES_FILE } from '../../support/repository/prometheus.ts';
-import { startAlertmanager, startPrometheus } from '../../support/servers/alertmanager.ts';
+import { DASHBOARD, EXPRESSIONS, RULES_FILE } from '../../support/repository/prometheus.ts';
+import {
+  type MonitoringServer,
+  startAlertmanager,
+  startPrometheus,
+} from '../../support/servers/alertmanager.ts';
 
 const ON_TIME = exampleDestination('s3', { overdue_at: '2200-01-01T00:00:00.000Z' });
 const LATE = exampleDestination('s3', { overdue_at: '2000-01-01T00:00:00.000Z' });
@@ -118,21 +122,88 @@ it('has data for every query of the dashboard', async () => {
       runs++;
       const snapshot = exampleJob({ errors: { s3: ACCESS_DENIED }, total: runs, total_failures: runs });
       daemon.states = [{ ...HEALTHY, vault, destinations, jobs: { snapshot } }];
-      const response = await fetch(
-        `http://${prometheus.address}/api/v1/query?${new URLSearchParams({ query })}`,
-      );
-      const { data } = (await response.json()) as { readonly data?: { readonly result: readonly unknown[] } };
-      return data !== undefined && data.result.length > 0;
+      return (await queryValues(prometheus, query)).length > 0;
     });
   }
 });
 
-async function startMonitoring() {
-  const daemon: { states: readonly ClusterState[] } = { states: [] };
-  const metrics = await serve((_, outgoing) =>
+it('shows trouble on the dashboard after the daemons of one cluster have died, and then all', async () => {
+  const other = await startDaemon([{ ...HEALTHY, cluster: 'other' }]);
+  const { daemon, prometheus } = await startMonitoring(other);
+  const readPanel = (title: string) => {
+    const { expr, instant } = DASHBOARD.panels.find((panel) => panel.title === title)!.targets![0]!;
+    // Without an instant query, a panel shows the last value of the dashboard's time range.
+    const query = instant ? expr : `last_over_time((${expr})[10m:1s])`;
+    return queryValues(prometheus, query.replaceAll('$cluster', '.*'));
+  };
+  const untilLeaders = (count: number) =>
+    prometheus.child.until(
+      `${count} leaders`,
+      async () => (await queryValues(prometheus, 'vault_snapshotd_leader')).length === count,
+    );
+  const [onTime, noData] = [0, 2];
+  daemon.states = [HEALTHY];
+  await untilLeaders(2);
+
+  await daemon.stop();
+  await prometheus.child.until('one cluster without data', async () => {
+    expect(await readPanel('Snapshots')).toEqual([onTime, noData]);
+    return true;
+  });
+
+  await other.stop();
+  await untilLeaders(0);
+  const panels = DASHBOARD.panels.filter(({ type }) => type === 'stat');
+  for (const { title } of panels)
+    expect(await readPanel(title), title).toEqual(title === 'Snapshots' ? [noData, noData] : []);
+});
+
+it('names the standbys that cannot log in, in a single warning', async () => {
+  const state = {
+    ...HEALTHY,
+    role: 'standby',
+    vault: { ...HEALTHY.vault, token_failure: ACCESS_DENIED },
+  } as const;
+  const standbys = [await startDaemon([state]), await startDaemon([state])];
+  const { prometheus } = await startMonitoring(await startDaemon([HEALTHY]), ...standbys);
+  const hosts = standbys.map(({ host }) => host).sort();
+
+  await prometheus.child.until('the warning', async () => {
+    const response = await fetch(`http://${prometheus.address}/api/v1/alerts`);
+    const description = expect.stringContaining(`status" on ${hosts.join(' or ')} to see`);
+    const alerts = [{ labels: { topic: 'token', severity: 'warning' }, annotations: { description } }];
+    expect(await response.json()).toMatchObject({ data: { alerts } });
+    return true;
+  });
+});
+
+/** Returns the current values of a query, in ascending order. */
+async function queryValues({ address }: MonitoringServer, query: string): Promise<readonly number[]> {
+  const response = await fetch(`http://${address}/api/v1/query?${new URLSearchParams({ query })}`);
+  const { data } = (await response.json()) as {
+    data: { result: { value: [time: number, value: string] }[] };
+  };
+  return data.result.map(({ value }) => Number(value[1])).sort((a, b) => a - b);
+}
+
+interface Daemon {
+  states: readonly ClusterState[];
+  readonly host: string;
+  stop(): Promise<void>;
+}
+
+/** Serves the metrics of these states. */
+async function startDaemon(states: readonly ClusterState[]): Promise<Daemon> {
+  const { address, close } = await serve((_, outgoing) =>
     outgoing.writeHead(200, { 'content-type': METRICS_TYPE }).end(renderMetrics(daemon.states, NOW)),
   );
-  onTestFinished(metrics.close);
+  onTestFinished(close);
+  const daemon: Daemon = { states, host: new URL(address).host, stop: close };
+  return daemon;
+}
+
+async function startMonitoring(...otherDaemons: readonly Daemon[]) {
+  const daemon = await startDaemon([]);
   const alertmanager = await startAlertmanager();
   // The rules fire at once, except for those about stopped daemons, which a slow scrape would set off.
   const rules = (await readFile(RULES_FILE, 'utf8'))
@@ -140,7 +211,8 @@ async function startMonitoring() {
     .map((rule) =>
       rule.startsWith('- alert: VaultSnapshotd') ? rule : rule.replace(/for: \d+m/, 'for: 0s'),
     );
-  const prometheus = await startPrometheus(new URL(metrics.address).host, rules.join(''), alertmanager);
+  const targets = [daemon, ...otherDaemons].map(({ host }) => host);
+  const prometheus = await startPrometheus(targets, rules.join(''), alertmanager);
 
   const events = () => alertmanager.pagerDuty.received.map(({ body }): PagerDutyEvent => JSON.parse(body));
   /** Returns the keys of the incidents that have had this action. */

@@ -64,6 +64,11 @@ const OVERDUE = exampleDestination('s3', {
   due_at: ago(40 * 60_000),
   overdue_at: ago(10 * 60_000),
 });
+const PAST_DEADLINE = exampleDestination('s3', {
+  snapshots: [exampleSnapshot(4 * HOUR_MS)],
+  due_at: ago(3 * HOUR_MS),
+  overdue_at: ago(2.5 * HOUR_MS),
+});
 const FAILED_UPLOAD_JOBS = { snapshot: exampleJob({ errors: { s3: ACCESS_DENIED } }) };
 const SEALED = {
   role: 'unknown',
@@ -86,6 +91,14 @@ const STANDING_IN = exampleState({
 });
 const leader: ScrapedDaemon = { states: [exampleState()] };
 const standby: ScrapedDaemon = { states: [exampleState(STANDBY)] };
+const cutOffLeader: ScrapedDaemon = {
+  states: [
+    exampleState({ jobs: FAILED_UPLOAD_JOBS, destinations: [{ ...PAST_DEADLINE, failure: ACCESS_DENIED }] }),
+  ],
+};
+const alarmedStandby: ScrapedDaemon = {
+  states: [exampleState({ ...STANDBY, destinations: [PAST_DEADLINE] })],
+};
 
 /**
  * Each case has the daemons that Prometheus scrapes, and the alerts that must fire, as "NAME CLUSTER
@@ -116,6 +129,56 @@ describe('the alerts', () => {
         b: { states: [exampleState({ ...STANDBY, destinations: [OVERDUE] })] },
       },
       ['Problem prod-eu s3', 'Overdue prod-eu s3'],
+    ],
+    [
+      'fire once when all nodes report the overdue snapshot',
+      { a: cutOffLeader, b: alarmedStandby, c: alarmedStandby },
+      ['Problem prod-eu s3', 'Overdue prod-eu s3'],
+    ],
+    [
+      'keep firing after a failover, although the new leader gives itself more time',
+      {
+        a: alarmedStandby,
+        b: {
+          states: [exampleState({ destinations: [{ ...PAST_DEADLINE, overdue_at: ago(-20 * 60_000) }] })],
+        },
+      },
+      ['Problem prod-eu s3', 'Overdue prod-eu s3'],
+    ],
+    [
+      'fire when the snapshot is overdue and the leader cannot be scraped',
+      { b: alarmedStandby, c: alarmedStandby },
+      ['Problem prod-eu s3', 'Overdue prod-eu s3', 'sStopped prod-eu'],
+    ],
+    [
+      'only warn while a standby stands in for a leader that is cut off from the bucket',
+      { a: cutOffLeader, b: { states: [STANDING_IN] }, c: standby },
+      ['Problem prod-eu s3', 'Problem prod-eu'],
+    ],
+    [
+      'do not fire when a standby returns with an old state',
+      {
+        a: leader,
+        b: {
+          states: [
+            exampleState({
+              ...STANDBY,
+              destinations: [{ ...PAST_DEADLINE, name: 'disk', listed_at: ago(4 * HOUR_MS) }],
+            }),
+          ],
+          startedMinutesAgo: 5,
+        },
+      },
+      [],
+    ],
+    [
+      'do not fire during a rolling reboot with a failover, while a node waits to be unsealed',
+      {
+        a: { former: leader.states, states: [exampleState(SEALED)], startedMinutesAgo: 22 },
+        b: { ...leader, former: standby.states, startedMinutesAgo: 28 },
+        c: standby,
+      },
+      [],
     ],
     [
       'do not fire if only a standby has not seen the latest snapshot',
@@ -184,7 +247,16 @@ describe('the alerts', () => {
       { a: { states: [exampleState({ ...SEALED, destinations: [OVERDUE] })] } },
       ['Overdue prod-eu s3', 'Problem prod-eu', 'sStopped prod-eu'],
     ],
-    ['do not fire for a sealed standby', { a: leader, b: { states: [exampleState(SEALED)] } }, []],
+    [
+      'do not fire for a sealed standby',
+      { a: leader, b: { states: [exampleState(SEALED)], startedMinutesAgo: 55 } },
+      [],
+    ],
+    [
+      'warn when a standby has been sealed for over an hour',
+      { a: leader, b: { states: [exampleState(SEALED)] } },
+      ['Problem prod-eu'],
+    ],
     [
       'fire when the only daemon of a cluster stops',
       { a: { ...leader, endedMinutesAgo: 30 }, x: { states: [exampleState({ cluster: 'other' })] } },

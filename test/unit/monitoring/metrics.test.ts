@@ -110,6 +110,17 @@ describe('the alert rules', () => {
 });
 
 describe('the dashboard', () => {
+  it.each([
+    'Snapshots',
+    'Age of the latest snapshot',
+    'Daemons on the leader',
+  ])('shows "%s" in red without data', (title) => {
+    const options = { match: 'null', result: { text: 'No data', color: 'red' } };
+    expect(DASHBOARD.panels.find((panel) => panel.title === title)?.fieldConfig?.defaults).toMatchObject({
+      mappings: expect.arrayContaining([{ type: 'special', options }]),
+    });
+  });
+
   it('filters each panel by cluster', () => {
     expect(EXPRESSIONS.filter((expr) => !expr.includes('cluster=~"$cluster"'))).toEqual([]);
   });

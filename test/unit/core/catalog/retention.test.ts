@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
 import { KEEP_ALL, type RetentionPolicy } from '../../../../src/configuration/keys/retention.ts';
 import type { HoldContext, RetentionSubject } from '../../../../src/core/catalog/retention/holds.ts';
+import { recordRetain } from '../../../../src/core/catalog/retention/recorded-retain.ts';
 import { planRetention } from '../../../../src/core/catalog/retention/retention.ts';
 import type { StoredSnapshot } from '../../../../src/core/snapshot/stored-snapshot.ts';
 import { EXAMPLE_SUMMARY } from '../../../support/fixtures/manifest.ts';
@@ -238,6 +239,69 @@ describe('a retention plan', () => {
   });
 });
 
+describe('a hold', () => {
+  const LATEST = '2027-05-31T23:30:00Z';
+  const HELD = '2027-05-31T22:30:00Z';
+  const OLDEST = '2027-05-31T21:30:00Z';
+  const MISSING = `raft_snapshot-${Date.parse(HELD)}000000.snap`;
+  const standIn = { manifest: { ...EXAMPLE_SUMMARY, stands_in_for: 'https://vault-1:8200' } };
+
+  it.each([
+    {
+      what: 'has an unreadable manifest',
+      snapshots: [snapshotAt(LATEST), snapshotAt(HELD, { state: 'unreadable' }), snapshotAt(OLDEST)],
+      reason: 'its manifest cannot be read',
+    },
+    {
+      what: 'has no manifest, in a location that another cluster uses, too',
+      snapshots: [foreign('2027-05-31T23:45:00Z'), snapshotAt(LATEST), unverified(HELD), snapshotAt(OLDEST)],
+      reason: 'might be from another cluster',
+    },
+    {
+      what: 'was just stored, although another one has a later time',
+      snapshots: [snapshotAt(LATEST), snapshotAt(HELD), snapshotAt(OLDEST)],
+      context: { justStored: HELD },
+      reason: 'just stored',
+    },
+    {
+      what: 'only a stand-in has displaced',
+      snapshots: [snapshotAt(LATEST, standIn), snapshotAt(HELD), snapshotAt(OLDEST)],
+      reason: 'not displaced by the snapshots of a standby',
+    },
+    {
+      what: 'is damaged, for two intervals',
+      snapshots: [snapshotAt(LATEST), damaged(HELD), damaged(OLDEST)],
+      reason: 'missing or damaged, and kept until that is reported',
+    },
+    {
+      what: 'is missing, for two intervals',
+      snapshots: [snapshotAt(LATEST), snapshotAt(OLDEST)],
+      context: { missing: [MISSING] },
+      name: MISSING,
+      reason: 'missing or damaged, and kept until that is reported',
+    },
+  ])('keeps a snapshot that $what', ({ snapshots, context, name = HELD, reason }) => {
+    const { keep, remove } = plan(snapshots, { last: 1 }, { everyMs: HOUR_MS, ...context });
+    expect(keep).toContainEqual({ name, reasons: [reason] });
+    expect(remove).toEqual([OLDEST]);
+  });
+});
+
+describe('a lower "retain"', () => {
+  it.each([
+    { what: 'keeps its deadline while it stays the same', last: 5, applies_at: '2027-06-03T00:00:00.000Z' },
+    { what: 'waits two more days if it is lowered again', last: 1, applies_at: '2027-06-04T00:00:00.000Z' },
+  ])('$what', ({ last, applies_at }) => {
+    const recorded = { retain: { ...KEEP_ALL, last: 9 }, lower_retain: null };
+    const waiting = recordRetain(recorded, { ...KEEP_ALL, last: 5 }, 'vault-1', NOW);
+    const nextDay = new Date(NOW.getTime() + DAY_MS);
+    expect(recordRetain(waiting, { ...KEEP_ALL, last }, 'vault-1', nextDay)).toMatchObject({
+      retain: { last: 9 },
+      lower_retain: { retain: { last }, applies_at },
+    });
+  });
+});
+
 describe('a verified snapshot', () => {
   it.each([
     {
@@ -450,6 +514,14 @@ describe('retention', () => {
       extra: snapshotAt('2026-01-02'),
       changes: { breaks: Array.from({ length: 4 }, () => exampleBreak('2026-01-02')) },
       why: /^the history has 4 breaks/,
+      advice: '"vault-snapshotd accept clone"',
+    },
+    {
+      what: '"frequency" is invalid',
+      extra: snapshotAt('2026-01-02'),
+      changes: { hasInvalidFrequency: true },
+      why: /^"frequency" is invalid$/,
+      advice: 'correct it, then reload the daemon',
     },
     ...[
       { skewMs: 365 * DAY_MS, why: /is 365 days ahead of Vault's clock$/ },
@@ -462,9 +534,10 @@ describe('retention', () => {
         extra: snapshotAt('2026-01-02'),
         changes: { skewMs },
         why,
+        advice: '"timedatectl set-ntp true"',
       };
     }),
-  ])('pauses while $what', ({ extra, why, changes }) => {
+  ])('pauses while $what', ({ extra, why, changes, advice }) => {
     const { keep, remove, pauseReason } = plan([...VERIFIED, extra], { last: 1 }, changes);
     expect(remove).toEqual([]);
     expect(keep.map(({ reasons }) => reasons.at(-1))).toEqual([
@@ -474,7 +547,7 @@ describe('retention', () => {
       'retention is paused',
     ]);
     expect(pauseReason?.message).toMatch(why);
-    expect(pauseReason?.advice).toMatch(/"(vault-snapshotd accept clone|timedatectl set-ntp true)"/);
+    expect(pauseReason?.advice).toContain(advice);
   });
 
   it('pauses until a snapshot is verified, except for safety snapshots', () => {

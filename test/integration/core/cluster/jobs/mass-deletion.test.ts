@@ -68,6 +68,24 @@ async function runHours(fixture: ClusterFixture, hours: number): Promise<void> {
 const topicsOf = ({ state, clock }: ClusterFixture) =>
   findProblems(state, clock.now()).map(({ topic }) => topic);
 
+it('records a mass deletion right away, even where old catalogs cannot be deleted', async () => {
+  const clock = new FakeClock();
+  const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });
+  aws.step = async (step) => {
+    if (step === 'delete') throw new SnapshotError('storage_denied', 'access denied');
+  };
+  const fixture = await createClusterFixture([destinationOf(aws)], { clock });
+  fixture.vault.archive = archiveWith(100);
+  await runHours(fixture, 11.5);
+  // By now, a catalog that only adds snapshots is no longer stored each time.
+  expect([...aws.objects.keys()].filter((key) => key.includes('/catalog-'))).toHaveLength(10);
+
+  fixture.vault.archive = archiveWith(3);
+  await runHours(fixture, 1);
+  expect(lossesIn(fixture)).toEqual([`23:00 ${MOUNT} 100 > 3`]);
+  expect(topicsOf(fixture)).toEqual(['mass_deletion']);
+});
+
 it('finds no mass deletion in snapshots from a newer server, but in the next one that it can check', async () => {
   const clock = new FakeClock();
   const aws = new MemoryStorage({ name: 'aws', now: () => clock.now() });

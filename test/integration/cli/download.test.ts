@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { run } from '../../../src/cli/run.ts';
 import { createSigningKey } from '../../support/catalog/program-host.ts';
+import { failSyncs } from '../../support/fakes/disk-error.ts';
 import { FakeHost } from '../../support/fakes/fake-host.ts';
 import {
   createCliFixture,
@@ -147,6 +148,20 @@ describe('the file', () => {
       stdout: '',
       stderr: expect.stringContaining(message),
     });
+  });
+
+  it.each([
+    ['files', []],
+    ['directory', ['vault.snap']],
+  ] as const)('is not reported as written if its disk cannot sync the %s', async (kind, remaining) => {
+    const { directory, file, call } = await createFixture();
+    await failSyncs(kind, directory);
+    expect(await call(['download', file])).toEqual({
+      code: 74,
+      stdout: '',
+      stderr: expect.stringContaining('(EIO)'),
+    });
+    expect(await readdir(directory)).toEqual(remaining);
   });
 
   it('leaves no trace after Ctrl-C', async () => {

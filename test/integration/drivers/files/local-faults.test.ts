@@ -2,27 +2,20 @@
 
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import {
-  type FileHandle,
-  link,
-  lstat,
-  mkdir,
-  open as openFile,
-  readdir,
-  readFile,
-  stat,
-  symlink,
-  writeFile,
-} from 'node:fs/promises';
+import { link, lstat, mkdir, readdir, readFile, stat, symlink, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { Readable } from 'node:stream';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { keyPrefix, objectKey } from '../../../../src/base/object-key.ts';
 import { leftoverName } from '../../../../src/core/snapshot/leftover.ts';
 import type { GrowingFile } from '../../../../src/core/snapshot/receive.ts';
 import type { Storage } from '../../../../src/core/storage/storage.ts';
+import { createDiskAccess } from '../../../../src/drivers/local/disk-access.ts';
+import { createDiskAccessAs } from '../../../../src/drivers/local/disk-client.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
-import { diskError } from '../../../support/fakes/disk-error.ts';
+import { diskError, failSyncs } from '../../../support/fakes/disk-error.ts';
+import { FakeHost } from '../../../support/fakes/fake-host.ts';
 import { scratchDirectory } from '../../../support/helpers/scratch.ts';
 import { openStorage } from '../../../support/storage/open-storage.ts';
 import { contentOf, KEY, keysOf, PREFIX, put } from '../../../support/storage/operations.ts';
@@ -92,15 +85,58 @@ describe('a local destination', () => {
 
   it('stores nothing if the data cannot be synced to the disk', async () => {
     const path = await scratchDirectory();
-    await using handle = await openFile(path);
-    // All open files share this method. Directories can still be synced.
-    const sync = vi.spyOn(Object.getPrototypeOf(handle), 'sync');
-    onTestFinished(() => sync.mockRestore());
-    sync.mockImplementation(async function (this: FileHandle) {
-      if ((await this.stat()).isFile()) throw diskError();
-    });
+    await failSyncs('files', path);
     await expect(put(open(path), 'snap')).rejects.toMatchObject({ code: 'storage_failed' });
     expect(await readdir(join(path, 'snapshots'))).toEqual([]);
+  });
+
+  it("fails a write through another user's process if the data cannot be synced", async () => {
+    const path = await scratchDirectory();
+    const command = [process.execPath, join(import.meta.dirname, 'failing-disk-server.ts')];
+    const disk = createDiskAccessAs(await stat(path), path, { ...new FakeHost({}), command });
+    onTestFinished(() => disk.close?.());
+    const writing = disk.write(join(path, 'new'), Readable.from([Buffer.from('snap')]), NEVER_ABORTED);
+    await expect(writing).rejects.toMatchObject({ code: 'EIO' });
+  });
+
+  it.each([
+    ['file', 'snapshots/new.snap'],
+    ['directory', 'snapshots/new/new.snap'],
+  ])('fails an upload if the name of its new %s cannot be synced', async (_, key) => {
+    const path = await scratchDirectory();
+    await mkdir(join(path, 'snapshots'));
+    await failSyncs('directory', join(path, 'snapshots'));
+    const storing = put(open(path), 'snap', { key: objectKey(key) });
+    await expect(storing).rejects.toMatchObject({ code: 'storage_failed' });
+  });
+
+  it('fails an attempt to delete a file if its directory cannot be synced', async () => {
+    const path = await scratchDirectory();
+    await writeFile(join(path, 'old'), 'snap');
+    await failSyncs('directory', path);
+    const removing = createDiskAccess(path).remove(join(path, 'old'), NEVER_ABORTED);
+    await expect(removing).rejects.toMatchObject({ code: 'EIO' });
+  });
+
+  it('works on a file system that does not support syncing a directory', async () => {
+    const path = await scratchDirectory();
+    await failSyncs('directory', path, Object.assign(diskError(), { code: 'EINVAL' }));
+    await put(open(path), 'snap');
+    expect(await keysOf(open(path))).toEqual([KEY]);
+  });
+
+  it('does not replace a file with an upload that is too short', async () => {
+    const path = await scratchDirectory();
+    const storage = open(path);
+    await put(storage, 'old');
+    async function* read() {
+      yield Buffer.from('newer');
+      const partial = (await readdir(join(path, 'snapshots'))).find((name) => name.startsWith('.'))!;
+      await truncate(join(path, 'snapshots', partial), 2);
+    }
+    const stored = put(storage, '', { read, replaces: true });
+    await expect(stored).rejects.toMatchObject({ code: 'storage_mismatch' });
+    expect(String(await contentOf(storage))).toBe('old');
   });
 
   it('can be behind a symbolic link, but does not follow links inside', async () => {

@@ -73,6 +73,16 @@ describe('a spool', () => {
     }
   });
 
+  it('syncs a large, linked file in the background, and reports a failure at the end', async () => {
+    const { spool, file } = await createSpool();
+    const sync = vi.spyOn(file, 'sync').mockRejectedValueOnce(diskError());
+    await spool.link(join(await scratchDirectory(), 'snapshot'));
+    await spool.append(Buffer.alloc(32 * 1024 * 1024));
+    await spool.append(Buffer.from('rest'));
+    expect(sync).toHaveBeenCalledOnce();
+    await expect(spool.sync()).rejects.toMatchObject({ code: 'spool_failed' });
+  });
+
   it('closes its file even if it cannot delete it', async () => {
     const directory = await scratchDirectory();
     const file = await open(join(directory, 'spool'), 'wx+');

@@ -15,8 +15,8 @@ import { keysOf, put } from '../../../support/storage/operations.ts';
 import { resticAt } from './restic.ts';
 
 const REPOSITORIES = {
-  repository: 's3:https://s3.example/cold/vault',
-  hot_repository: 's3:https://s3.example/hot',
+  repository: 's3:https://127.0.0.1:1/cold/vault',
+  hot_repository: 's3:https://127.0.0.1:1/hot',
 };
 
 /**
@@ -58,7 +58,7 @@ describe('the configuration of rustic', () => {
       expect.arrayContaining([
         'RUSTIC_PASSWORD=correct horse',
         'RUSTIC_REPOSITORY=opendal:s3',
-        'OPENDALCOLD_ENDPOINT=https://s3.example',
+        'OPENDALCOLD_ENDPOINT=https://127.0.0.1:1',
         'OPENDALCOLD_BUCKET=cold',
         'OPENDALCOLD_ROOT=/vault',
         'OPENDALCOLD_REGION=eu-north-1',

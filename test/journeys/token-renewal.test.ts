@@ -90,11 +90,7 @@ async function passTime(clock: FakeClock, ms: number, sleeperCount: number): Pro
   void clock.advance(ms, sleeperCount).then(() => {
     hasPassed = true;
   });
-  await until(
-    'the background renewal of the token, which does not seem to run',
-    async () => hasPassed,
-    30_000,
-  );
+  await until('the background renewal of the token, which does not seem to run', async () => hasPassed);
 }
 
 interface TokenDetails {

@@ -1,6 +1,7 @@
 // Tests the commands that read, copy and delete snapshots, in real directories. Vault is unreachable unless a
 // test starts a fake one.
 
+import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
@@ -143,9 +144,9 @@ describe('verify', () => {
     const folder = fixture.folderOf('local');
     const { ended } = fixture.start(['verify', '--all', '--json']);
     // The command has begun when it marks the latest snapshot as damaged. Then delete the oldest one.
-    while (!(await readdir(join(folder, 'manifests'))).includes(`${nameHoursAgo(0)}.damaged.json`))
-      await new Promise(setImmediate);
-    await rm(join(folder, nameHoursAgo(29)));
+    // Both calls are synchronous, so that the command cannot finish in the meantime.
+    await untilTrue(() => existsSync(join(folder, 'manifests', `${nameHoursAgo(0)}.damaged.json`)));
+    rmSync(join(folder, nameHoursAgo(29)));
     const { rows, problems } = JSON.parse((await ended).stdout);
     expect(problems).toMatchObject([{ code: 'archive_corrupt' }]);
     expect(rows.at(-1)).toMatchObject({ name: nameHoursAgo(29), result: 'deleted during the check' });
@@ -324,7 +325,10 @@ describe('copy', () => {
     const fixture = await createCliFixture({ destinations: ['a', 'b'] });
     for (let hours = 0; hours < 30; hours++) await fixture.put(hours, { at: ['a'] });
     const { host, ended } = fixture.start(['copy']);
-    await untilTrue(async () => (await fixture.stored('b')).length >= 2);
+    // The check is synchronous, so that the command cannot finish in the meantime.
+    await untilTrue(
+      () => readdirSync(fixture.folderOf('b')).filter((name) => name.endsWith('.snap')).length >= 2,
+    );
     host.send('SIGINT');
     expect((await ended).code).toBe(143);
     expect((await fixture.stored('b')).length).toBeLessThan(30);

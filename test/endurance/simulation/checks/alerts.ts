@@ -11,6 +11,7 @@ import {
   TOPICS_UNTIL_ACCEPTED,
 } from '../model/simulated-cluster.ts';
 import { hoursAt, STEP_MS } from '../model/time.ts';
+import type { Delivery } from '../model/webhooks.ts';
 import type { StandIns } from './stand-ins.ts';
 
 interface Alert {
@@ -72,6 +73,8 @@ export class Alerts {
   readonly #standIns: StandIns;
   /** Alerts that are still firing. */
   readonly #open = new Map<SimulatedHost, Map<string, Alert>>();
+  /** The alerts that are open in the chat, each as the index of its host and its topic and destination. */
+  readonly #delivered = new Set<string>();
   /** When someone was last alerted, by topic and subject. */
   readonly #reported = new Map<string, number>();
   /** The acceptances, removals and restores that have already explained an update. */
@@ -87,6 +90,14 @@ export class Alerts {
   onLine(host: SimulatedHost, line: SimulatedLogLine): void {
     if (line.event === 'problem') this.#onFired(host, line);
     if (line.event === 'problem_resolved') this.#onResolved(host, line);
+  }
+
+  onDelivery({ receiver, hostIndex, id, status }: Delivery): void {
+    if (receiver !== 'chat') return;
+    const [, topic, destination = ''] = id.split('/');
+    const key = `${hostIndex} ${topic} ${topic === 'vault' ? '' : destination}`;
+    if (status === 'resolved') this.#delivered.delete(key);
+    else this.#delivered.add(key);
   }
 
   #onFired(host: SimulatedHost, line: SimulatedLogLine): void {
@@ -188,7 +199,9 @@ export class Alerts {
     // leader reports that.
     const isHandedBack = key === 'snapshots disk' && alert && this.#hasLeaderResumed(host, alert);
     const isOver = alert && (isHandedBack || !this.#exists(host, alert, -DELAY_MS));
-    if (!(reason ? mayHandOver : isOver))
+    // The reason can also be that missing snapshots are no longer expected.
+    const isHandover = reason && !reason.startsWith('still missing');
+    if (!(isHandover ? mayHandOver : isOver))
       this.#cluster.violate(`${host.name} resolves an alert too early: ${alert?.message}`);
 
     if (key === 'snapshots' || key === 'vault' || isHandedBack) this.#resolvedForAllMs = Date.now();
@@ -206,14 +219,21 @@ export class Alerts {
    * Returns whether a node has an open alert about the subject. The watcher does not count, because most
    * clusters have none. A node that has lost its state must send its alerts again within an hour.
    */
-  has(topic: string, subject: string): boolean {
+  has(topic: string, subject: string, counts = (_host: SimulatedHost, _alert: Alert) => true): boolean {
     return [...this.#open].some(([host, open]) =>
       [...open.values()].some((alert) => {
         const isAffected = alert.destination === '' || this.#subjectsOf(host, alert).includes(subject);
         const isStarting = !host.isRunning || host.startedMs > Date.now() - HOUR_MS;
         const isKnown = alert.firedMs > host.stateLostMs || isStarting;
-        return alert.topic === topic && isAffected && !host.isWatcher && isKnown;
+        return alert.topic === topic && isAffected && !host.isWatcher && isKnown && counts(host, alert);
       }),
+    );
+  }
+
+  /** Does the same as `has`, but the alert must also have arrived in the chat. */
+  hasDelivered(topic: 'snapshots' | 'vault', subject: string): boolean {
+    return this.has(topic, subject, ({ hostIndex }, { destination }) =>
+      this.#delivered.has(`${hostIndex} ${topic} ${destination}`),
     );
   }
 
@@ -269,7 +289,7 @@ export class Alerts {
     if (!canReport || !this.#exists(host, alert, -2 * HOUR_MS)) return;
     if (Date.now() - this.#reportedMs(host, alert) > DAY_MS + HOUR_MS)
       this.#cluster.violate(`${host.name} sends no daily reminder: ${message}`);
-    const [fault = ''] = this.#cluster.faultsWithin(-2 * HOUR_MS, host.subjectOf(destination));
+    const [fault = ''] = this.#cluster.faultsWithin(-2 * HOUR_MS, ...host.subjectsOf(destination));
     if (topic === 'snapshots' && host === this.#cluster.leaderHost && code !== (CODES[fault] ?? code))
       this.#cluster.violate(`${host.name} sends no update when the cause changes to "${fault}": ${message}`);
   }
@@ -286,10 +306,12 @@ export class Alerts {
 
   /**
    * Returns whether a standby should have left this alert to the leader. With a canary, it knows that the
-   * leader's daemon works.
+   * leader's daemon works, until the deadline.
    */
   #isLeadersAlert(host: SimulatedHost, { topic, destination }: Alert): boolean {
     const { leaderHost, shape } = this.#cluster;
+    if (this.#isPastDeadline(host, topic === 'snapshots' ? [destination] : leaderHost.destinations))
+      return false;
     const isAtBucket = host.settings.buckets.some(
       ({ name }) =>
         this.#cluster.faultOf(`${topic} ${name}`) && catalogIn(host.objectsAt(name))?.losses.length,
@@ -305,10 +327,21 @@ export class Alerts {
     );
   }
 
+  /** Whether one of these destinations has just lacked a snapshot, two grace periods after it was due. */
+  #isPastDeadline(host: SimulatedHost, destinations: readonly string[]): boolean {
+    return destinations.some((destination) => {
+      const { takenMs = 0 } =
+        this.#latestSnapshot(host, { topic: 'snapshots', destination }, Date.now() - DELAY_MS) ?? {};
+      const everyMs = host.settings.everyHours * HOUR_MS;
+      const dueMs = takenMs - (takenMs % everyMs) + everyMs;
+      return Date.now() >= dueMs + Math.min(everyMs, 2 * HOUR_MS);
+    });
+  }
+
   /** Returns whether each part of the alert's message is true. */
   #isTrue(host: SimulatedHost, alert: Alert): boolean {
     const { message } = alert;
-    const subjects = this.#subjectsOf(host, alert);
+    const subjects = this.#subjectsOf(host, alert).flatMap((subject) => host.subjectsOf(subject));
     // A standby that cannot stand in passes on the error of the leader's Vault.
     const vaultHosts = message.includes('cannot stand in') ? this.#cluster.hosts : [host];
     const vaults = vaultHosts.map(({ hostIndex }) => `vault${hostIndex}`);
@@ -339,7 +372,8 @@ export class Alerts {
    * `windowMs` is negative, it returns whether the problem has existed for at least this long.
    */
   #exists(host: SimulatedHost, alert: Alert, windowMs: number): boolean {
-    const faults = this.#cluster.faultsWithin(windowMs, ...this.#subjectsOf(host, alert));
+    const subjects = this.#subjectsOf(host, alert).flatMap((subject) => host.subjectsOf(subject));
+    const faults = this.#cluster.faultsWithin(windowMs, ...subjects);
     const hasOutage = faults.some(isOutage);
     const isUnreadable = faults.includes('unreadable');
     // A doubtful case counts if the question is whether the problem existed, but not whether it has lasted.
@@ -423,7 +457,8 @@ export class Alerts {
   #isUnaccepted(host: SimulatedHost, alert: Alert, windowMs: number): boolean {
     // A host that has lost its state knows nothing about a destination that has been out since.
     const isKnown = (subject: string) =>
-      windowMs >= 0 || !this.#cluster.faultsWithin(host.stateLostMs - Date.now(), subject).some(isOutage);
+      windowMs >= 0 ||
+      !this.#cluster.faultsWithin(host.stateLostMs - Date.now(), ...host.subjectsOf(subject)).some(isOutage);
     const knownSubjects = this.#subjectsOf(host, alert).filter(isKnown);
     return knownSubjects.some((subject) => {
       const problem = `${alert.topic} ${subject}`;
@@ -438,7 +473,9 @@ export class Alerts {
    * `windowMs`, or else 0. The documentation says that an alert "stays open while a destination is unreachable".
    */
   #unseenMs(host: SimulatedHost, subject: string, windowMs: number): number {
-    const outage = this.#cluster.timedFaultsWithin(windowMs, subject).find(({ how }) => isOutage(how));
+    const outage = this.#cluster
+      .timedFaultsWithin(windowMs, ...host.subjectsOf(subject))
+      .find(({ how }) => isOutage(how));
     if (!outage) return 0;
     const sinceMs = host.startedMs >= outage.fromMs ? Math.min(host.stoppedMs, outage.fromMs) : outage.fromMs;
     return Date.now() - sinceMs + LISTING_INTERVAL_MS;
@@ -463,6 +500,9 @@ export class Alerts {
     const isWaiting = this.#isWaitingForVault(host, windowMs);
     if (message.includes('cannot check the destination')) return isBroken || isWaiting;
     if (destination === 'disk' && isWaiting) return true;
+    // A host that is cut off from a bucket still cannot store anything there, even if a stand-in does.
+    const isCutOff = this.#cluster.faultsWithin(windowMs, `near${host.hostIndex}`).length > 0;
+    if (destination === 'near' && isCutOff && windowMs >= 0) return true;
     // A watcher only believes in snapshots whose manifests it can read.
     if (host.isWatcher && faults.includes('unreadable') && windowMs >= 0) return true;
 
@@ -473,8 +513,9 @@ export class Alerts {
     if (windowMs < 0 && lost.some(({ storedMs }) => storedMs > firedMs)) return false;
 
     // A run that fails is reported before a snapshot is overdue.
-    const hasVaultFault = this.#cluster.faultsWithin(windowMs, `vault${host.hostIndex}`).length > 0;
-    return !hasArrived && (isBroken || hasVaultFault || this.#isOverdue(alert, latest, windowMs));
+    const hasRunFault =
+      this.#cluster.faultsWithin(windowMs, `vault${host.hostIndex}`, `daemon${host.hostIndex}`).length > 0;
+    return !hasArrived && (isBroken || hasRunFault || this.#isOverdue(alert, latest, windowMs));
   }
 
   #isOverdue({ topic }: Alert, latest: StoredSnapshot | undefined, windowMs = 0): boolean {
@@ -491,7 +532,11 @@ export class Alerts {
   }
 
   /** Returns the latest snapshot that the host can know about, among those that were stored by this time. */
-  #latestSnapshot(host: SimulatedHost, { topic, destination }: Alert, beforeMs = Date.now()) {
+  #latestSnapshot(
+    host: SimulatedHost,
+    { topic, destination }: Pick<Alert, 'topic' | 'destination'>,
+    beforeMs = Date.now(),
+  ) {
     const { leaderHost, leader, shape, hosts } = this.#cluster;
     // Only a leader reports that a whole run has failed, and then it speaks of its own destinations.
     const isOwnRun = topic === 'snapshots' && destination === '';

@@ -9,12 +9,15 @@ import type { SimulatedHost } from '../model/host.ts';
 import { keptBy } from '../model/retain.ts';
 import {
   catalogIn,
+  NODE_COUNT,
   type SimulatedCluster,
   type SimulationSettings,
   simulatedSnapshotsIn,
   TOPICS_UNTIL_ACCEPTED,
+  withConnections,
 } from '../model/simulated-cluster.ts';
 import { hoursAt, STEP_MS } from '../model/time.ts';
+import type { Delivery } from '../model/webhooks.ts';
 import { Alerts } from './alerts.ts';
 import { Breaks } from './breaks.ts';
 import { Deletions } from './deletions.ts';
@@ -61,6 +64,10 @@ export class Rules implements Observer {
       this.#cluster.violate(`${host.name} cannot load its own state: ${line.error}`);
     if (line.event === 'snapshot_verified' && !host.isWatcher)
       this.#verifiedMs.set(host.subjectOf(line.destination ?? ''), Date.now());
+  }
+
+  onDelivery(delivery: Delivery): void {
+    this.#alerts.onDelivery(delivery);
   }
 
   onSnapshot(host: SimulatedHost, destination: string, manifest: Manifest): void {
@@ -164,7 +171,7 @@ export class Rules implements Observer {
     const lastMs = Math.max(sinceMs, ...arrived.map(({ storedMs }) => storedMs));
     this.#checkArrivals(leader, destination, lastMs);
 
-    const isHealthy = this.#cluster.faultsWithin(DAY_MS / 2, subject).length === 0;
+    const isHealthy = this.#cluster.faultsWithin(DAY_MS / 2, ...withConnections(subject)).length === 0;
     if (nowMs - sinceMs >= DAY_MS && isHealthy) this.#checkRetention(leader, destination, lastMs);
   }
 
@@ -173,12 +180,17 @@ export class Rules implements Observer {
     const subject = leader.subjectOf(destination);
     const nowMs = Date.now();
     // Without a canary, no other node knows what is on the leader's disk.
-    const isVisible =
-      destination !== 'disk' || this.#cluster.shape.hasCanary || leader.hasRunUndisturbed(HOUR_MS);
+    const isPrivate = destination === 'disk' && !this.#cluster.shape.hasCanary;
+    const witnesses = isPrivate ? [leader] : this.#cluster.hosts.slice(0, NODE_COUNT);
+    const canAlert = ({ isRunning, startedMs, hostIndex }: SimulatedHost) =>
+      isRunning &&
+      startedMs < nowMs - HOUR_MS &&
+      this.#cluster.faultsWithin(3 * STEP_MS, `webhook${hostIndex}`).length === 0;
+    const isVisible = witnesses.some(canAlert) || (this.#cluster.shape.isOrdinary && !isPrivate);
     const isReported =
-      this.#alerts.has('snapshots', subject) || this.#alerts.has('vault', subject) || this.#alerts.isChanging;
-    const isLeaderAway = !leader.isRunning || leader.startedMs > nowMs - 4 * STEP_MS;
-    if (isLeaderAway && this.#isExplainedByRefusal(subject)) return;
+      this.#alerts.hasDelivered('snapshots', subject) ||
+      this.#alerts.hasDelivered('vault', subject) ||
+      this.#alerts.isChanging;
     const intervals = this.#cluster.shape.isOrdinary ? 1 : 2;
     if (
       nowMs - lastMs > intervals * this.#cluster.intervalMs(DAY_MS) + 4 * STEP_MS &&
@@ -186,18 +198,6 @@ export class Rules implements Observer {
       !isReported
     )
       this.#cluster.violate(`${subject}: no snapshot since ${hoursAt(lastMs)}, and no alert`);
-  }
-
-  /**
-   * Whether the standbys report that a bucket refuses them, or have just got their access back. Without a canary,
-   * they cannot know whether it has refused the leader, too, so they give the leader two grace periods again.
-   */
-  #isExplainedByRefusal(subject: string): boolean {
-    const waitMs = this.#cluster.shape.hasCanary
-      ? 0
-      : Math.min(2 * HOUR_MS, this.#cluster.intervalMs(DAY_MS));
-    if (!this.#cluster.faultsWithin(waitMs + 3 * STEP_MS, subject).includes('refuses')) return false;
-    return this.#alerts.has('access', subject) || !this.#cluster.faultOf(subject);
   }
 
   /** Checks that retention has removed old snapshots from the destination and from its catalog. */
@@ -281,7 +281,7 @@ export class Rules implements Observer {
    */
   #checkVerified(subject: string, sinceMs: number): void {
     const verifiedMs = Math.max(sinceMs, this.#verifiedMs.get(subject) ?? 0);
-    const isBroken = this.#cluster.faultsWithin(DAY_MS / 2, subject).length > 0;
+    const isBroken = this.#cluster.faultsWithin(DAY_MS / 2, ...withConnections(subject)).length > 0;
     if (Date.now() - verifiedMs > VERIFICATION_INTERVAL_MS + DAY_MS && !isBroken)
       this.#cluster.violate(`${subject}: no verification since ${hoursAt(verifiedMs)}`);
   }
@@ -305,7 +305,7 @@ export class Rules implements Observer {
   #checkSpools(host: SimulatedHost): void {
     const destinations = [...host.settings.buckets.map(({ name }) => name), 'disk'];
     const slow = destinations.filter(
-      (destination) => this.#cluster.faultsWithin(HOUR_MS, host.subjectOf(destination)).length > 0,
+      (destination) => this.#cluster.faultsWithin(HOUR_MS, ...host.subjectsOf(destination)).length > 0,
     );
     if (host.spoolFileCount > 1 + slow.length)
       this.#cluster.violate(`${host.name} has ${host.spoolFileCount} spool files`);

@@ -4,7 +4,7 @@ import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';
-import type { SimulatedCluster } from '../model/simulated-cluster.ts';
+import { type SimulatedCluster, withConnections } from '../model/simulated-cluster.ts';
 import { hoursAt, STEP_MS } from '../model/time.ts';
 
 interface Scheduled {
@@ -100,7 +100,7 @@ export class Schedule {
     const { hosts, leader, settings } = this.#cluster;
     const nowMs = Date.now();
     const subjects = [
-      ...settings.buckets.map(({ name }) => name),
+      ...settings.buckets.flatMap(({ name }) => withConnections(name)),
       ...hosts.flatMap(({ hostIndex }) => [`vault${hostIndex}`, `route${hostIndex}`]),
     ];
     const faults = this.#cluster.timedFaultsWithin(nowMs - sinceMs, ...subjects);

@@ -8,7 +8,7 @@ import { pause } from '../../../../src/base/time/clock.ts';
 import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { SeededRandom } from '../../../support/helpers/seeded-random.ts';
 import type { SimulatedHost } from '../model/host.ts';
-import { NODE_COUNT, type SimulatedCluster } from '../model/simulated-cluster.ts';
+import { NODE_COUNT, type SimulatedCluster, withConnections } from '../model/simulated-cluster.ts';
 import {
   accept,
   deleteRecords,
@@ -58,6 +58,9 @@ export function randomEvent(random: SeededRandom): string {
     `abandon ${random.pick([minutes, 480, 900])}`,
     `abandon ${random.pick([minutes, 480, 900])}`,
     `break route${hostIndex} blocked ${minutes}`,
+    `break near${hostIndex} ${random.pick(['down', 'hangs', 'refuses'])} ${minutes}`,
+    `break daemon${hostIndex} crashes ${minutes}`,
+    `break webhook${hostIndex} down ${minutes}`,
     `break ${destination} ${fault} ${minutes}`,
     `break ${destination} ${fault} ${minutes}`,
     `break vault${hostIndex} ${random.pick(['sealed', 'silent', 'stalls'])} ${minutes}`,
@@ -85,7 +88,8 @@ export async function runEvent(event: string, cluster: SimulatedCluster): Promis
   const host = hosts[Number(subject)];
   const ms = Number(details.at(-1)) * MINUTE_MS;
   // The hosts need time to detect the end of the last fault.
-  if (verb === 'break' && cluster.faultsWithin(HOUR_MS, subject).length > 0) return;
+  const related = subject.startsWith('near') ? withConnections('near') : [subject];
+  if (verb === 'break' && cluster.faultsWithin(HOUR_MS, ...related).length > 0) return;
   // The checks cannot tell what a clone's snapshots should mean during other events.
   if (cluster.hasClone) return;
   cluster.note(event);

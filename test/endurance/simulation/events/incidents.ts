@@ -156,6 +156,8 @@ export async function accept(
   const nodes = cluster.hosts.slice(0, NODE_COUNT);
   const callers = destination === 'disk' ? nodes : [nodes[hostIndex]!];
   if (!callers.every((host) => host.hasRunUndisturbed(HOUR_MS / 2, destination))) return;
+  // A leader whose daemon is stopped can still have a bucket that the others have removed.
+  if (destination !== 'disk' && !callers[0]!.destinations.includes(destination)) return;
   for (const host of callers) await acceptOn(host, what, destination, cluster);
 }
 

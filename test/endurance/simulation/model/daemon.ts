@@ -2,7 +2,7 @@
 
 import { join } from 'node:path';
 import { NO_LOG } from '../../../../src/base/log.ts';
-import type { Clock } from '../../../../src/base/time/clock.ts';
+import { type Clock, pause } from '../../../../src/base/time/clock.ts';
 import { DAY_MS } from '../../../../src/base/units.ts';
 import { load } from '../../../../src/configuration/load.ts';
 import { runRetention } from '../../../../src/core/cluster/jobs/retention-job.ts';
@@ -18,7 +18,7 @@ import { exampleDrillRecord } from '../../../support/fixtures/manifest.ts';
 import { type DestinationAccess, simulatedDrivers, skipTimeouts } from './destinations.ts';
 import type { SimulatedHost } from './host.ts';
 import type { SimulatedCluster } from './simulated-cluster.ts';
-import { overSocket, START_MS, STEP_MS, sleep } from './time.ts';
+import { overSocket, START_MS, sleep } from './time.ts';
 import { vaultOn } from './vault.ts';
 
 /** A log line. Alerts are logged, too. */
@@ -47,6 +47,7 @@ export interface Observer {
 }
 
 const STOP_TIMEOUT_MS = 90_000;
+const ALERT_CHECK_INTERVAL_MS = 20_000;
 let lastPid = 0;
 
 export function startSimulatedDaemon(
@@ -62,7 +63,7 @@ export function startSimulatedDaemon(
     const [destination = ''] = location.split('-');
     return {
       objects: destination === 'disk' ? host.objectsAt(destination) : cluster.bucketAt(location),
-      fault: () => cluster.faultOf(host.subjectOf(destination)),
+      fault: () => cluster.faultsWithin(0, ...host.subjectsOf(destination)).at(-1),
       isOurs: host.cloned === undefined,
       hasArchiveTier: () => cluster.archived.has(location),
       onManifest: (manifest) => observer.onSnapshot(host, destination, manifest),
@@ -74,11 +75,18 @@ export function startSimulatedDaemon(
       isDead: () => isDead,
     };
   };
-  const clock = clockOf(host);
+  const { stepMs } = cluster.shape;
+  const clock = clockOf(host, (ms, signal) => sleep(ms, stepMs, signal));
   const system = {
     ...new FakeHost({}),
-    // Checking for alerts every 20 seconds would take most of this test's time.
-    clock: { ...clock, waitUntil: (_: Date, signal: AbortSignal) => sleep(STEP_MS, signal) },
+    clock: clockOf(host, (ms, signal) => {
+      // The shorter waits are between checks of the state directory, which nobody deletes here.
+      if (ms < ALERT_CHECK_INTERVAL_MS) return pause(DAY_MS, signal);
+      // Checking for alerts every 20 seconds would take most of this test's time. But a daemon that keeps crashing
+      // might not live until the next step.
+      const hasJustStarted = Date.now() - host.startedMs < 2 * ms;
+      return pause(hasJustStarted ? ms : ms + stepMs - (Date.now() % stepMs), signal);
+    }),
     hostname: host.name,
     pid: ++lastPid,
     err(line: string) {
@@ -145,12 +153,12 @@ export function startSimulatedDaemon(
   };
 }
 
-function clockOf(host: SimulatedHost): Clock {
+function clockOf(host: SimulatedHost, wait: typeof pause): Clock {
   const now = () => new Date(Date.now() + host.aheadMs);
   return {
     now,
     monotonicMs: () => Date.now() - START_MS,
-    waitUntil: (end, signal) => sleep(end.getTime() - now().getTime(), signal),
+    waitUntil: (end, signal) => wait(end.getTime() - now().getTime(), signal),
   };
 }
 
@@ -190,7 +198,7 @@ function startDrillTimer(
     const file = `manifests/${drillRecordName(clock.now())}`;
     const bytes = renderManifest(exampleDrillRecord(clock.now()));
     for (const name of host.destinations)
-      if (!cluster.faultOf(host.subjectOf(name)))
+      if (cluster.faultsWithin(0, ...host.subjectsOf(name)).length === 0)
         host.objectsAt(name).set(file, { bytes, modifiedAt: new Date() });
   };
   setTimeout(drill, DRILL_INTERVAL_MS - ((Date.now() - START_MS) % DRILL_INTERVAL_MS));

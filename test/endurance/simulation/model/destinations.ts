@@ -77,6 +77,7 @@ function driverOf(where: string, destination: DestinationAccess): Driver {
     async put(key, source, { replaces }, signal) {
       await applyFault(destination, signal);
       if (destination.fault() === 'full') throw new SnapshotError('storage_no_space', 'full');
+      if (destination.fault() === 'read-only') throw new SnapshotError('storage_denied', 'denied');
       const isCatalog = key.startsWith('manifests/catalog-');
       if (destination.fault() === 'cramped' && isCatalog && !hasFreedSpace)
         throw new SnapshotError('storage_no_space', 'full');

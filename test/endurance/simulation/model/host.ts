@@ -18,6 +18,10 @@ import {
   simulatedSnapshotsIn,
 } from './simulated-cluster.ts';
 import { START_MS } from './time.ts';
+import { webhooksOf } from './webhooks.ts';
+
+/** This is `RestartSec` in the systemd unit. */
+const RESTART_DELAY_MS = 10_000;
 
 /** What a host loses when it is replaced. */
 export interface Machine {
@@ -48,6 +52,8 @@ export class SimulatedHost {
   correctedMs = START_MS;
   /** Whether this host was a standby when it took its latest snapshot. */
   hasStoredAsStandby = false;
+  /** Whether the latest process was killed. */
+  isKilled = false;
   /** When the state was last lost. */
   stateLostMs = START_MS;
   startedMs = START_MS;
@@ -59,6 +65,7 @@ export class SimulatedHost {
   #disk: Objects = new Map();
   #reloaded: { readonly atMs: number; readonly from: SimulationSettings } | undefined;
   #daemon: ReturnType<typeof startSimulatedDaemon> | undefined;
+  #restartTimer: NodeJS.Timeout | undefined;
 
   constructor(
     hostIndex: number,
@@ -100,10 +107,13 @@ export class SimulatedHost {
   get aheadMs(): number {
     // A clone has the same schedule, but never starts in the same millisecond.
     if (this.cloned) return 1_000;
-    return Number(this.#cluster.faultOf(`clock${this.hostIndex}`) ?? 0) * MINUTE_MS;
+    // Neither do two nodes, whose snapshots would then have the same name.
+    return this.hostIndex + Number(this.#cluster.faultOf(`clock${this.hostIndex}`) ?? 0) * MINUTE_MS;
   }
 
   start(): void {
+    clearTimeout(this.#restartTimer);
+    this.isKilled = false;
     this.startedMs = Date.now();
     this.#configure();
     this.#daemon = startSimulatedDaemon(this, this.#directory, this.#cluster, this.#observer);
@@ -111,6 +121,8 @@ export class SimulatedHost {
 
   /** Kills the daemon. From now on, its process cannot change anything. */
   kill(): void {
+    clearTimeout(this.#restartTimer);
+    this.isKilled = true;
     this.#daemon?.kill();
     this.#daemon = undefined;
     this.stoppedMs = Date.now();
@@ -121,7 +133,16 @@ export class SimulatedHost {
       if (file.isFile()) copyFileSync(join(former, file.name), join(this.#directory, file.name));
   }
 
+  /** Kills the daemon, and lets systemd restart it. */
+  crash(): void {
+    if (!this.isRunning) return;
+    this.#cluster.note(`  ${this.name} crashes`);
+    this.kill();
+    this.#restartTimer = setTimeout(() => this.start(), RESTART_DELAY_MS);
+  }
+
   async stop(): Promise<void> {
+    clearTimeout(this.#restartTimer);
     const daemon = this.#daemon;
     this.#daemon = undefined;
     this.stoppedMs = Date.now();
@@ -159,7 +180,8 @@ export class SimulatedHost {
     const subjects = [
       `vault${this.hostIndex}`,
       `clock${this.hostIndex}`,
-      ...destinations.map((destination) => this.subjectOf(destination)),
+      `daemon${this.hostIndex}`,
+      ...destinations.flatMap((destination) => this.subjectsOf(destination)),
     ];
     const hasNoFaults = this.#cluster.faultsWithin(ms, ...subjects).length === 0;
     const isCalm = hasNoFaults && this.#cluster.settingsWithin(ms).length === 1;
@@ -199,6 +221,11 @@ export class SimulatedHost {
     return destination === 'disk' ? `disk${this.hostIndex}` : destination;
   }
 
+  /** Returns the subjects whose faults affect this host at a destination: its connection, and the destination. */
+  subjectsOf(destination: string): readonly string[] {
+    return [`${destination}${this.hostIndex}`, destination];
+  }
+
   /**
    * Returns a key for what is known about a destination: the name of a bucket, or the files of a disk, because
    * a disk can leave the cluster and come back.
@@ -234,7 +261,7 @@ export class SimulatedHost {
     const { lastRestore } = this.#cluster.contents;
     if (!lastRestore) return true;
     const isWorking = (name: string) =>
-      this.#cluster.faultsWithin(HOUR_MS, this.subjectOf(name)).length === 0;
+      this.#cluster.faultsWithin(HOUR_MS, ...this.subjectsOf(name)).length === 0;
     const visible = this.destinations.filter((name) => name === destination || isWorking(name));
     return visible.some((name) => this.objectsAt(name).has(`manifests/${lastRestore.recordName}.json`));
   }
@@ -298,6 +325,7 @@ export class SimulatedHost {
     const { everyHours, last, daily, buckets, name } = this.settings;
     const nodeSettings = {
       verify_schedule: '2d',
+      notify: { webhook: webhooksOf(this) },
       local_storage: { name: 'disk', where: 'disk' },
     };
     const daemonSettings = {
@@ -315,6 +343,7 @@ export class SimulatedHost {
       spool_path: this.#directory,
       log: { format: 'json' },
       aws_storage: buckets.map(configureBucket),
+      ...this.#cluster.shape.configuration,
     };
     writeFileSync(join(this.#directory, 'snapshot.json'), JSON.stringify(configuration), { mode: 0o600 });
   }

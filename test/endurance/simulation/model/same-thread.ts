@@ -14,7 +14,7 @@ export function workInSameThread(): void {
 
 function replaceDiskRequests(): void {
   const { promises } = fs;
-  for (const name of ['lstat', 'readlink', 'rename', 'stat', 'statfs', 'unlink'] as const)
+  for (const name of ['lstat', 'readdir', 'readlink', 'rename', 'stat', 'statfs', 'unlink'] as const)
     replace(promises, name, async (...args: unknown[]) => Reflect.apply(fs[`${name}Sync`], fs, args));
   // No simulated host loses power, so nothing has to be flushed.
   replace(promises, 'writeFile', async (path: string, text: string, options: object) =>

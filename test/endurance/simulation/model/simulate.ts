@@ -3,7 +3,8 @@
 //
 // - model/ has the simulated parts. simulated-cluster.ts is their shared state, host.ts and daemon.ts run a
 //   daemon, vault.ts and contents.ts play Vault, and destinations.ts plays the storage. retain.ts says what
-//   `retain` keeps. time.ts is the clock, and uses timers.ts, same-thread.ts and replace.ts.
+//   `retain` keeps. time.ts is the clock, and uses timers.ts, same-thread.ts and replace.ts. webhooks.ts
+//   receives the alerts. scenario.ts uses the same parts for the fault matrix and the healthy team.
 // - events/ has what happens to the cluster: faults, attacks, and the ordinary work of operators.
 // - checks/ has the guarantees. A broken guarantee is called a violation.
 
@@ -16,7 +17,8 @@ import { OrdinaryLife, randomOrdinaryEvent } from '../events/ordinary-life.ts';
 import { SimulatedHost } from './host.ts';
 import { restoreAll } from './replace.ts';
 import { NODE_COUNT, SimulatedCluster } from './simulated-cluster.ts';
-import { passTime, repeatEvery, START_MS, startTime } from './time.ts';
+import { hoursAt, passTime, repeatEvery, START_MS, STEP_MS, startTime } from './time.ts';
+import { startWebhooks } from './webhooks.ts';
 
 export interface Simulation {
   /**
@@ -51,9 +53,13 @@ export async function simulate({ life, days, seed, events }: Simulation): Promis
   const home = await scratchDirectory();
   startTime(() => daemonRandom.next());
 
-  const shape = { ...SHAPES[seed % SHAPES.length]!, isOrdinary: life === 'ordinary' };
-  const cluster = new SimulatedCluster(shape, (text) => void (SIM_LOG && process.stderr.write(`${text}\n`)));
+  const shape = { ...SHAPES[seed % SHAPES.length]!, isOrdinary: life === 'ordinary', stepMs: STEP_MS };
+  const cluster = new SimulatedCluster(
+    shape,
+    (text) => void (SIM_LOG && process.stderr.write(`${hoursAt()} ${text}\n`)),
+  );
   const rules = new Rules(cluster, SIM_LOG === '2');
+  startWebhooks(cluster, (delivery) => rules.onDelivery(delivery));
   const hostCount = NODE_COUNT + Number(shape.hasBuckets);
   cluster.hosts = Array.from(
     { length: hostCount },

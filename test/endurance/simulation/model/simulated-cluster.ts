@@ -3,6 +3,7 @@
 //
 // A subject is a string that names what a fault or an expectation is about: a bucket (`near` or `far`), or
 // the disk, Vault node or clock of a host, or its route to the leader (`disk0`, `vault1`, `clock2`, `route1`).
+// It can also be a host's daemon, or its connection to a bucket or the webhooks (`daemon0`, `near1`, `webhook2`).
 
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
 import type { Catalog } from '../../../../src/core/catalog/catalog.ts';
@@ -11,7 +12,7 @@ import { VaultContents } from './contents.ts';
 import type { Objects } from './destinations.ts';
 import type { SimulatedHost } from './host.ts';
 import { RetainHistory } from './retain.ts';
-import { hoursAt, START_MS } from './time.ts';
+import { START_MS } from './time.ts';
 
 /** The number of Vault nodes. The watcher's host is not counted. */
 export const NODE_COUNT = 3;
@@ -52,6 +53,10 @@ export interface Shape {
   readonly hasCanary: boolean;
   /** Whether only ordinary things happen, which must cause no alert. */
   readonly isOrdinary: boolean;
+  /** Long waits of the daemons end at a multiple of this. With 1, they keep their real pace. */
+  readonly stepMs: number;
+  /** These keys replace those of each host's configuration file. */
+  readonly configuration?: object;
 }
 
 /** Retention must keep at least one of these snapshots. */
@@ -162,7 +167,7 @@ export class SimulatedCluster {
   }
 
   note(text: string): void {
-    this.#log(`${hoursAt()} ${text}`);
+    this.#log(text);
   }
 
   violate(text: string): void {
@@ -256,6 +261,11 @@ export class SimulatedCluster {
         fromMs <= Date.now() + Math.min(0, ms),
     );
   }
+}
+
+/** Returns a destination's subject, and those of the nodes' connections to it. */
+export function withConnections(subject: string): readonly string[] {
+  return [subject, ...Array.from({ length: NODE_COUNT }, (_, hostIndex) => `${subject}${hostIndex}`)];
 }
 
 /** Returns the latest revision of the catalog, if there is one. */

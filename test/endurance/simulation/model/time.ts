@@ -12,6 +12,9 @@ export const START_MS = Date.parse('2026-03-01T12:00:00Z');
 /** Formats a time as hours since the start, which is the unit of `SIM_PLAY`. */
 export const hoursAt = (ms = Date.now()) => `${((ms - START_MS) / HOUR_MS).toFixed(2)} h`;
 
+/** Formats a time of day, such as `21:20:00`. */
+export const clockTimeAt = (ms = Date.now()) => new Date(ms).toISOString().slice(11, 19);
+
 let timers = new Timers(START_MS);
 
 /** Replaces Node's clock, timers and random numbers until the test ends. */
@@ -44,9 +47,9 @@ export async function passTime(untilMs: number): Promise<void> {
 /** Long waits end at a multiple of this, because a realistic minute would make this test much slower. */
 export const STEP_MS = 10 * MINUTE_MS;
 
-export async function sleep(ms: number, signal: AbortSignal): Promise<void> {
+export async function sleep(ms: number, stepMs: number, signal: AbortSignal): Promise<void> {
   const wakeMs = Date.now() + ms;
-  await pause(ms < MINUTE_MS / 2 ? ms : Math.ceil(wakeMs / STEP_MS) * STEP_MS - Date.now(), signal);
+  await pause(ms < MINUTE_MS / 2 ? ms : Math.ceil(wakeMs / stepMs) * stepMs - Date.now(), signal);
 }
 
 export function repeatEvery(everyMs: number, work: () => unknown): void {

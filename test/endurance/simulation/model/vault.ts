@@ -11,13 +11,29 @@ import type { SimulatedCluster } from './simulated-cluster.ts';
 export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
   const { hostIndex } = host;
   const contents = host.cloned ?? cluster.contents;
-  const respond = async (signal: AbortSignal) => {
+  const respond = async (signal: AbortSignal, nodeIndex = hostIndex) => {
     throwIfAborted(signal);
-    const fault = cluster.faultOf(`vault${hostIndex}`);
+    const fault = cluster.faultOf(`vault${nodeIndex}`);
     if (fault === 'sealed') throw new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
     if (fault !== 'silent') return;
     await pause(MINUTE_MS, signal);
     throw new SnapshotError('vault_unreachable', 'does not respond', { subject: 'vault' });
+  };
+  const openSnapshot = async (nodeIndex: number, signal: AbortSignal) => {
+    if (cluster.faultOf(`daemon${hostIndex}`) === 'crashes') {
+      await pause(1_000, signal);
+      if (!signal.aborted) host.crash();
+      throw new SnapshotError('stopped', 'killed');
+    }
+    await respond(signal, nodeIndex);
+    if (cluster.faultOf(`vault${nodeIndex}`) === 'stalls') {
+      await pause(MINUTE_MS, signal);
+      throw new SnapshotError('vault_unreachable', 'stopped sending', { subject: 'vault' });
+    }
+    const archive = contents.takeSnapshot();
+    return (async function* () {
+      yield archive;
+    })();
   };
   return {
     get clockSkewMs() {
@@ -57,24 +73,18 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
       contents.write(path, secret);
       return 2;
     },
-    async openSnapshot(signal) {
-      await respond(signal);
-      if (cluster.faultOf(`vault${hostIndex}`) === 'stalls') {
-        await pause(MINUTE_MS, signal);
-        throw new SnapshotError('vault_unreachable', 'stopped sending', { subject: 'vault' });
-      }
-      const archive = contents.takeSnapshot();
-      return (async function* () {
-        yield archive;
-      })();
-    },
+    openSnapshot: (signal) => openSnapshot(hostIndex, signal),
     async reachLeader(signal) {
       await respond(signal);
       if (cluster.faultOf(`route${hostIndex}`))
         throw new SnapshotError('vault_unreachable', 'connection refused', { subject: 'vault' });
-      const leader = vaultOn(cluster.leaderHost, cluster);
-      await leader.describe(signal);
-      return { address: LEADER_ADDRESS, appliedIndex: contents.index, openSnapshot: leader.openSnapshot };
+      const leaderIndex = cluster.leader.hostIndex;
+      await respond(signal, leaderIndex);
+      return {
+        address: LEADER_ADDRESS,
+        appliedIndex: contents.index,
+        openSnapshot: (snapshotSignal) => openSnapshot(leaderIndex, snapshotSignal),
+      };
     },
     close: async () => undefined,
   };

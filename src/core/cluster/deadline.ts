@@ -45,19 +45,21 @@ export function isPastDeadline(destination: DestinationState, state: ClusterStat
 /**
  * Whether the leader's daemon seems to have stopped storing snapshots, so that a standby has to do its work. Of
  * these destinations, only those count that this node can list. One of them must be past the deadline, and none
- * may have received a snapshot since that one became due.
+ * may have received a snapshot since that one became due, except for those with a longer grace period.
  */
 export function seemsLeaderDaemonStopped(
   state: ClusterState,
   destinations: readonly DestinationState[],
 ): boolean {
   const reachable = destinations.filter(({ failure }) => !failure);
-  const latestSnapshotAt = lastSnapshot(reachable)?.taken_at ?? '';
   return reachable.some((destination) => {
     const { due_at, reachable_since = due_at } = destination;
     // After an outage of the destination, the leader gets time to retry. With a longer wait, nobody would ever
     // stand in at a bucket that keeps failing for a few minutes.
     const hasLeaderHadTime = msSince(reachable_since, state) >= gracePeriodMs(destination) / 2;
+    // A daily bucket that still gets its snapshots must not keep the stand-in away from an hourly one.
+    const comparable = reachable.filter((other) => gracePeriodMs(other) <= gracePeriodMs(destination));
+    const latestSnapshotAt = lastSnapshot(comparable)?.taken_at ?? '';
     return hasLeaderHadTime && latestSnapshotAt < due_at && isPastDeadline(destination, state);
   });
 }

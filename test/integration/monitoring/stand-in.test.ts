@@ -347,6 +347,20 @@ it('stands in at the deadline for a leader that keeps trying, but cannot reach t
   expect(sent.filter((line) => line.includes(' b '))).toEqual(['14:00 b + stand_in']);
 });
 
+it.each([
+  { who: 'the leader', manifest: { node: 'leader' } },
+  { who: 'another stand-in', manifest: { node: 'c', stands_in_for: LEADER_ADDRESS } },
+])('stands in at an hourly bucket if $who only reaches the daily one', async ({ manifest }) => {
+  const { start, advanceTo, snapshots, clock } = await createAbandonedCluster();
+  const daily = new MemoryStorage({ name: 'daily', now: () => clock.now() });
+  addSnapshot(daily, clock.now(), { node: 'leader' });
+  await start('b', { others: [destinationOf(daily, { rule: { kind: 'interval', everyMs: 24 * HOUR_MS } })] });
+  await advanceTo('13:10');
+  addSnapshot(daily, clock.now(), manifest);
+  await advanceTo('15:20');
+  expect(snapshots()).toEqual(['12:00 leader', '14:00 b', '15:15 b']);
+});
+
 describe('a standby that cannot list the bucket', () => {
   it.each([
     'storage_unavailable',

@@ -157,7 +157,7 @@ async function checkStandIn(vault: Vault, signal: AbortSignal): Promise<CheckRes
   const reach = async () => `can reach the leader at ${(await vault.reachLeader(signal)).address}`;
   const { error, ...result } = await runCheck('stand-in', reach, signal);
   if (!error) return result;
-  const detail = advise`cannot take the snapshots if the leader's daemon stops: ${error.message}. To allow that:
+  const detail = advise`cannot take the snapshots if the leader's daemon stops: ${error.message}. To fix that:
     ${error.advice}`;
   return { ...result, result: 'note', detail };
 }

@@ -7,7 +7,8 @@
 //   13:00  The next one is *due*. If it fails, the leader alerts.
 //   13:30  It is *overdue*. A watcher alerts, and the standbys only show it in their status.
 //   14:00  The deadline. The first standby to notice *stands in*: it takes the snapshot itself, and sends a
-//          warning about that. A standby that cannot stand in alerts that the snapshot is overdue.
+//          warning about that. If two start together, only one continues. A standby that cannot stand in
+//          alerts that the snapshot is overdue.
 //   14:15  If the stand-in's snapshot has not arrived either, that node alerts, too.
 //   14:30  The snapshot has been overdue for one interval, which is the latest that we promise an alert.
 //

@@ -125,6 +125,8 @@ export const ManifestSchema = v.object({
   node: HostName,
   /** The leader's URL, if a standby has fetched the snapshot from there. Such a snapshot has no canary. */
   stands_in_for: v.optional(Id),
+  /** Whether a command has taken the snapshot by itself, which is no sign that scheduled snapshots work. */
+  without_daemon: v.optional(v.literal(true)),
   ...ClusterFactsSchema.entries,
   /**
    * Snapshots with the same fingerprint need the same unseal keys. The fingerprint is a hash of the encrypted
@@ -185,7 +187,7 @@ export type StoredFile = Pick<Manifest, 'name' | 'recipients' | 'stored_bytes' |
 /** The fields that only the run that took the snapshot knows. */
 type RunFields = StoredFile &
   Pick<Manifest, 'reason' | 'taken_at' | 'node'> &
-  Partial<Pick<Manifest, 'canary' | 'notes' | 'gaps' | 'keep' | 'stands_in_for'>>;
+  Partial<Pick<Manifest, 'canary' | 'notes' | 'gaps' | 'keep' | 'stands_in_for' | 'without_daemon'>>;
 
 /**
  * Returns the fields that can be read from the archive itself. The seal's fields are left out if the server

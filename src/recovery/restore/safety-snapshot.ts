@@ -144,7 +144,14 @@ async function saveWithoutDaemon(
   const retries = retryFor(STORE_RETRY_MS, systemClock);
   // Retention must not delete the snapshot while the change might still have to be undone.
   const keep = toKeepField(takenAt, keepForAWeek(sources));
-  const run = { reason, keep, taken_at: takenAt.toISOString(), node: host.hostname, notes: [NO_CANARY_NOTE] };
+  const run = {
+    reason,
+    keep,
+    taken_at: takenAt.toISOString(),
+    node: host.hostname,
+    notes: [NO_CANARY_NOTE],
+    without_daemon: true,
+  } as const;
   const open = (readSignal: AbortSignal) => target.server.download({ token, stallTimeoutMs }, readSignal);
   const describe: IncomingSnapshot['describe'] = async (summary, stored) =>
     await signManifest(makeManifest({ ...stored, ...run }, cluster, summary, mounts), signatures);

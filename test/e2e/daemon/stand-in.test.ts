@@ -65,6 +65,11 @@ it("continues the backups without the leader's daemon, reports losses meanwhile,
   });
   expect(await host.run('--once')).toMatchObject({ code: 0, rows: [{ result: expect.any(String) }] });
 
+  // On the leader, the command is no sign that its daemon is back.
+  expect(await leader!.host.run('snapshot')).toMatchObject({ code: 0 });
+  await advanceTo(290);
+  expect(alertsOfAll('resolved')).not.toContain('stand_in');
+
   await cluster.stepDown();
   await advanceTo(320);
   // Without a daemon, the command takes the snapshot itself.
@@ -72,7 +77,7 @@ it("continues the backups without the leader's daemon, reports losses meanwhile,
   await leader!.fixture.start(leader!.host);
   await advanceTo(380);
 
-  expect((await snapshotMinutes()).filter((minute) => minute > 200)).toEqual([260, 280, 300, 320, 360]);
+  expect((await snapshotMinutes()).filter((minute) => minute > 200)).toEqual([260, 280, 280, 300, 320, 360]);
   const solved = alertsOfAll('firing').filter((alert) => ['stand_in', 'snapshots local'].includes(alert));
   expect(alertsOfAll('resolved').toSorted()).toEqual(solved.toSorted());
   expect(new Set(alertsOfAll('firing'))).toEqual(new Set([...solved, 'missing aws', 'mass_deletion']));

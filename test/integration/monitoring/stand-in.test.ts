@@ -126,18 +126,11 @@ describe("while the leader's daemon is stopped, a standby", () => {
     expect(sent).toEqual(['14:00 b + stand_in', expect.stringContaining('b - stand_in')]);
   });
 
-  it.each([
-    'after a restore',
-    'on request',
-  ] as const)("does not mistake a recovery's snapshot for the return of that daemon: %s", async (reason) => {
+  it('does not mistake the snapshot of a command for the return of that daemon', async () => {
     const { start, advanceTo, snapshots, bucket, clock, sent } = await createAbandonedCluster();
     await start('b');
     await advanceTo('14:20');
-    addSnapshot(bucket, clock.now(), {
-      node: 'leader',
-      reason,
-      keep: { until: '2026-03-08T14:20:00.000Z', also: [] },
-    });
+    addSnapshot(bucket, clock.now(), { node: 'leader', reason: 'after a restore', without_daemon: true });
     await advanceTo('15:20');
     expect(snapshots().at(-1)).toBe('15:15 b');
     expect(sent).toEqual(['14:00 b + stand_in']);
@@ -361,6 +354,17 @@ it.each([
   expect(snapshots()).toEqual(['12:00 leader', '14:00 b', '15:15 b']);
 });
 
+it('does not let a failing leader claim a gap that a stand-in has closed', async () => {
+  const { start, advanceTo } = await createAbandonedCluster();
+  const { vault, loop } = await start('leader');
+  vault.archive = UNREACHABLE;
+  await start('b');
+  await advanceTo('14:20');
+  expect(findProblems(loop.state, new Date(loop.state.at))).toMatchObject([
+    { message: 'leader cannot take snapshots: connection refused' },
+  ]);
+});
+
 describe('a standby that cannot list the bucket', () => {
   it.each([
     'storage_unavailable',
@@ -374,7 +378,7 @@ describe('a standby that cannot list the bucket', () => {
     expect(sent.filter((line) => line.includes('snapshots'))).toEqual(['14:00 b + snapshots aws']);
     expect(alerts.at(-1)).toMatchObject({
       level: 'failing',
-      message: 'b cannot check the destination: no access',
+      message: 'snapshots might have stopped, and b cannot check the destination: no access',
     });
   });
 

@@ -32,6 +32,8 @@ import { logNotStored, logOutdatedAlias, logStored, logUnprotected } from './run
 
 export interface SnapshotRun extends Task {
   readonly cluster: Cluster;
+  /** Whether a command such as `snapshot` runs the job in its own process. */
+  readonly isWithoutDaemon?: boolean;
   /** The destinations that are to get this snapshot. */
   readonly wanted: readonly Destination[];
   /** A failed upload is retried until this time on the monotonic clock. */

@@ -41,7 +41,7 @@ export interface RunResult {
  * A run stores its snapshot at each destination where a snapshot is due, except at those that are still
  * receiving the previous snapshot.
  */
-export function snapshotJob(cluster: Cluster): Job<RunResult> {
+export function snapshotJob(cluster: Cluster, { isWithoutDaemon = false } = {}): Job<RunResult> {
   return {
     name: 'snapshot',
     trigger: { dueAt: ({ due_at }) => due_at },
@@ -54,7 +54,7 @@ export function snapshotJob(cluster: Cluster): Job<RunResult> {
     // longer than an hour.
     retryMs: HOUR_MS,
     async run(task) {
-      const run = startRun(cluster, task);
+      const run = { ...startRun(cluster, task), isWithoutDaemon };
       const result = run.wanted.length === 0 ? { stored: [], errors: run.errors } : await takeSnapshot(run);
       const skipped = findSkipped(task.state);
       return skipped.length > 0 ? { ...result, skipped } : result;
@@ -260,6 +260,7 @@ function describeIncoming(run: SnapshotRun, prepared: PreparedRun): IncomingSnap
         gaps: gapsUntil(takenAt, run.state, destinations),
         node,
         ...(leader && { stands_in_for: toWord(leader.address) }),
+        ...(run.isWithoutDaemon && { without_daemon: true as const }),
       } as const;
       const manifest = makeManifest(runFacts, facts, summary, mounts);
       // If the signing key cannot be read, the snapshot is stored unsigned. That counts as a failure, so the

@@ -341,14 +341,18 @@ it('stands in at the deadline for a leader that keeps trying, but cannot reach t
 });
 
 it.each([
-  { who: 'the leader', manifest: { node: 'leader' } },
-  { who: 'another stand-in', manifest: { node: 'c', stands_in_for: LEADER_ADDRESS } },
-])('stands in at an hourly bucket if $who only reaches the daily one', async ({ manifest }) => {
+  { who: 'the leader', time: '14:10', manifest: { node: 'leader' } },
+  { who: 'the leader', time: '13:10', manifest: { node: 'leader' } },
+  { who: 'another stand-in', time: '13:10', manifest: { node: 'c', stands_in_for: LEADER_ADDRESS } },
+])('stands in at an hourly bucket if $who only reaches the daily one at $time', async ({
+  time,
+  manifest,
+}) => {
   const { start, advanceTo, snapshots, clock } = await createAbandonedCluster();
   const daily = new MemoryStorage({ name: 'daily', now: () => clock.now() });
   addSnapshot(daily, clock.now(), { node: 'leader' });
   await start('b', { others: [destinationOf(daily, { rule: { kind: 'interval', everyMs: 24 * HOUR_MS } })] });
-  await advanceTo('13:10');
+  await advanceTo(time);
   addSnapshot(daily, clock.now(), manifest);
   await advanceTo('15:20');
   expect(snapshots()).toEqual(['12:00 leader', '14:00 b', '15:15 b']);

@@ -98,9 +98,9 @@ function mayBeSilent(played: PlayedCase, { destination, fromMs }: Gap, atMs: num
   if (destination === 'disk' && !played.hasCanary && isLeaderMute) return true;
 
   // A stand-in that keeps the snapshots coming may be unable to reach the webhooks.
-  const latest = played.uploads.findLast(
-    (upload) => upload.destination === destination && upload.atMs <= atMs,
-  )!;
+  const stored = played.uploads.filter((upload) => upload.destination === destination && upload.atMs <= atMs);
+  // Of two simultaneous snapshots, the later one is from the host whose clock is further ahead.
+  const latest = stored.sort((a, b) => b.atMs - a.atMs || b.hostIndex - a.hostIndex)[0]!;
   return (
     latest.atMs > fromMs &&
     !latest.isFromLeader &&

@@ -1,4 +1,4 @@
-// A standby stands in while the leader's daemon is stopped, and at no other time. It only adds snapshots, and
+// A standby stands in while the leader's daemon stores nothing, and at no other time. It only adds snapshots, and
 // never without an alert.
 
 import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
@@ -67,17 +67,20 @@ export class StandIns {
     return this.#leaderAnywhereMs < this.#latestMs - 2 * this.#cluster.intervalMs(DAY_MS);
   }
 
-  /** Checks that the buckets get snapshots while the leader's daemon is stopped, and that an alert says so. */
+  /** Checks that the buckets get snapshots while the leader's daemon is stopped or crashes, with an alert. */
   check(hasAlert: boolean): void {
     const { leaderHost, hosts, settings } = this.#cluster;
     const intervalMs = this.#cluster.intervalMs(DAY_MS);
     const calmMs = 3 * intervalMs;
-    if (leaderHost.isRunning || Date.now() - leaderHost.stoppedMs < calmMs) return;
     const buckets = settings.buckets.map(({ name }) => name);
-    const standbys = hosts.filter((host) => host !== leaderHost && !host.isWatcher);
-    const routes = [`vault${leaderHost.hostIndex}`, ...standbys.map(({ hostIndex }) => `route${hostIndex}`)];
-    if (this.#cluster.faultsWithin(calmMs, ...routes).length > 0) return;
-    if (!standbys.every((host) => host.hasRunUndisturbed(calmMs, ...buckets))) return;
+    const isStopped = !leaderHost.isRunning && Date.now() - leaderHost.stoppedMs >= calmMs;
+    const isCrashing = this.#cluster.faultsWithin(-calmMs, `daemon${leaderHost.hostIndex}`).length > 0;
+    if (!isStopped && !isCrashing) return;
+    const canStandIn = (host: SimulatedHost) =>
+      host.hasRunUndisturbed(calmMs, ...buckets) &&
+      this.#cluster.faultsWithin(calmMs, `vault${leaderHost.hostIndex}`, `route${host.hostIndex}`).length ===
+        0;
+    if (!hosts.some((host) => !host.isWatcher && canStandIn(host))) return;
 
     for (const bucket of buckets) {
       const arrived = [...leaderHost.snapshotsAt(bucket), ...(this.#cluster.lost.get(bucket) ?? [])];

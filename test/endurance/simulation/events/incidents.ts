@@ -83,8 +83,10 @@ export async function runClone(
   // next snapshot. docs/limits.md names that limit. So it only follows the schedule, and must be reported.
   const beginsWithoutBreak = nodes === 'same' && index === 'higher';
   for (const bucket of buckets) {
+    // The snapshots of an earlier clone count toward `retain` once it was accepted.
+    const keptOfAll = keptBy(settings, bucket, simulatedSnapshotsIn(leaderHost.objectsAt(bucket)));
     for (const name of beginsWithoutBreak ? [] : keptBy(settings, bucket, leaderHost.snapshotsAt(bucket)))
-      cluster.keep(bucket, [name], Date.now() + DAY_MS);
+      if (keptOfAll.has(name)) cluster.keep(bucket, [name], Date.now() + DAY_MS);
     cluster.break(`clone ${bucket}`, 'possible', Number.POSITIVE_INFINITY);
   }
 

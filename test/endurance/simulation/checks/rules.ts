@@ -9,6 +9,7 @@ import type { SimulatedHost } from '../model/host.ts';
 import { keptBy } from '../model/retain.ts';
 import {
   catalogIn,
+  manifestIn,
   NODE_COUNT,
   type SimulatedCluster,
   type SimulationSettings,
@@ -219,6 +220,11 @@ export class Rules implements Observer {
     const old = snapshots.filter(({ name, storedMs }) => storedMs < nowMs - DAY_MS && !kept.includes(name));
     // The snapshots of a stand-in displace none of the leader's.
     const leaders = snapshots.filter(({ name }) => !this.#cluster.standInNames.has(name));
+    // A manual snapshot on a standby does, but only when the leader stores its next one.
+    const latestOwn = leaders.find(
+      ({ name }) => !manifestIn(leader.objectsAt(destination), name).stands_in_for,
+    );
+    const atLastRetention = leaders.filter(({ name }) => name <= (latestOwn?.name ?? ''));
     const rules = this.#cluster
       .settingsWithin(DAY_MS)
       .flatMap((own) => this.#cluster.retainHistoryAt(leader, destination).mayObey(own, HOUR_MS));
@@ -226,6 +232,7 @@ export class Rules implements Observer {
       ...keptBy(settings, destination, snapshots),
       ...keptBy(settings, destination, old),
       ...keptBy(settings, destination, leaders),
+      ...keptBy(settings, destination, atLastRetention),
       ...this.#breaks.mayKeep(leader, destination, settings),
     ]);
     const extra = old.findLast(({ name }) => !allowed.includes(name));

@@ -88,6 +88,9 @@ export async function runClone(
     for (const name of beginsWithoutBreak ? [] : keptBy(settings, bucket, leaderHost.snapshotsAt(bucket)))
       if (keptOfAll.has(name)) cluster.keep(bucket, [name], Date.now() + DAY_MS);
     cluster.break(`clone ${bucket}`, 'possible', Number.POSITIVE_INFINITY);
+    // If the original has changed since that snapshot, the two take turns at storing more and fewer records.
+    if (cloned.records !== contents.records)
+      cluster.break(`mass_deletion ${bucket}`, 'possible', Number.POSITIVE_INFINITY);
   }
 
   const host = leaderHost.clone(cloned);

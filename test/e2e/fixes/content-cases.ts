@@ -36,6 +36,8 @@ const INVESTIGATE = 'find out what happened to the disk';
 /** Performs a step that changes nothing, such as an investigation. */
 const doNothing = () => undefined;
 
+const STILL_MISSING = 'still missing, but no longer expected';
+
 export const MISSING: FixCases = [
   {
     name: 'about a snapshot that another destination has',
@@ -70,6 +72,7 @@ export const MISSING: FixCases = [
       await directory.delete(onlyInDirectory, alsoInBucket);
       return {
         message: '2 snapshots are missing',
+        reason: STILL_MISSING,
         nextFix: { steps: { 'no other destination has a copy': doNothing } },
       };
     },
@@ -90,7 +93,7 @@ export const MISSING: FixCases = [
       await fixture.start(host);
       const shop = new SnapshotDirectory(join(root, 'shop'));
       await shop.delete((await shop.snapshots())[1]!);
-      return { message: '1 snapshot is missing' };
+      return { message: '1 snapshot is missing', reason: STILL_MISSING };
     },
   },
   {
@@ -140,6 +143,7 @@ export const MISSING: FixCases = [
       const declareExpiry = () => host.configure(directory.settings({ expires_after: '30d' }));
       return {
         message: '1 snapshot is missing',
+        reason: STILL_MISSING,
         steps: {
           'set "expires_after" for this destination to the age at which it does': declareExpiry,
         },

@@ -33,6 +33,8 @@ export interface Incident extends Operator {
   readonly guideSteps?: Readonly<Record<string, () => unknown>>;
   /** The topics of the alerts that are expected after the fix. Each of them has a fix of its own. */
   readonly remaining?: readonly Topic[];
+  /** The `reason` of the resolved message, if the fix ends the alert without undoing its cause. */
+  readonly reason?: string;
 }
 
 /**
@@ -130,5 +132,5 @@ async function expectResolved(alert: Problem, incident: Incident, fixture: Fixtu
   const resolved = fixture.received('resolved').findLast(isSameAlert);
   expect(resolved, 'the resolved message').toBeDefined();
   // A resolved message with a `reason` means that the problem might still exist.
-  expect(resolved?.reason).toBeUndefined();
+  expect(resolved?.reason).toBe(incident.reason);
 }

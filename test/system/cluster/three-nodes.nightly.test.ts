@@ -102,10 +102,10 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   await waitForSnapshots(minio, outages[0]!.toMs, MIN_ORDINARY_INTERVALS + 2);
   const first = await leaderHost();
 
-  // The bucket hangs.
+  // The bucket hangs beyond the deadline, so the standbys alert, too.
   await disrupt({
     problem: 'snapshots at aws',
-    senders: [first],
+    senders: hosts,
     isOutage: true,
     begin: async () => minio.child.signal('SIGSTOP'),
     async end() {

@@ -35,6 +35,8 @@ interface Disruption {
   readonly problem?: string;
   /** The hosts that send the alert. */
   readonly senders?: readonly NodeHost[];
+  /** Whether a standby can store a snapshot after the disruption, before the leader's next attempt. */
+  readonly mayEndWithStandIn?: true;
   readonly begin: () => Promise<unknown>;
   readonly end: () => Promise<unknown>;
 }
@@ -61,12 +63,13 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   };
   const hostsExcept = (excluded: NodeHost) => hosts.filter((host) => host !== excluded);
   const outages: Outage[] = [];
+  const standIns: Outage[] = [];
   const deleted: string[] = [];
 
   let seenRequests = 0;
+  const newAlerts = () => web.received.slice(seenRequests).flatMap(toLines);
   /** Waits for these alerts, and returns all alerts since the last call. */
   const nextAlerts = async (lines: readonly string[]) => {
-    const newAlerts = () => web.received.slice(seenRequests).flatMap(toLines);
     if (lines.length > 0)
       await until(
         `the alerts ${lines}`,
@@ -77,7 +80,7 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
     seenRequests = web.received.length;
     return alerts.toSorted();
   };
-  const disrupt = async ({ isOutage, problem, senders = [], begin, end }: Disruption) => {
+  const disrupt = async ({ isOutage, problem, senders = [], mayEndWithStandIn, begin, end }: Disruption) => {
     const linesOf = (state: string) =>
       problem ? senders.map(({ name }) => `${name}: ${state}: ${problem}`) : [];
     const fromMs = Date.now();
@@ -88,7 +91,17 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
     await waitForSnapshots(minio, Date.now(), 1);
     // A snapshot is skipped if it becomes due before the first run has ended.
     if (isOutage) outages.push({ fromMs, toMs: Date.now() + INTERVAL_MS });
-    expect(await nextAlerts(linesOf('resolved'))).toEqual(linesOf('resolved').toSorted());
+    if (mayEndWithStandIn) {
+      standIns.push({ fromMs, toMs: Date.now() });
+      await waitForSnapshots(minio, Date.now() + INTERVAL_MS, 1);
+    }
+    const warnings = newAlerts().filter((line) => mayEndWithStandIn && line.endsWith('firing: stand_in'));
+    const expected = [
+      ...linesOf('resolved'),
+      ...warnings,
+      ...warnings.map((line) => line.replace('firing', 'resolved')),
+    ];
+    expect(await nextAlerts(expected)).toEqual(expected.toSorted());
     // Wait until the daemons have saved their alert state. Otherwise, a killed daemon would repeat the alert.
     await waitForSnapshots(minio, Date.now(), 1);
   };
@@ -106,6 +119,7 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   await disrupt({
     problem: 'snapshots at aws',
     senders: hosts,
+    mayEndWithStandIn: true,
     isOutage: true,
     begin: async () => minio.child.signal('SIGSTOP'),
     async end() {
@@ -152,7 +166,7 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   const resolutions = standInAlerts.map((line) => line.replace('firing', 'resolved'));
   expect(await nextAlerts(resolutions)).toEqual(resolutions);
   outages.push({ fromMs: hangsFromMs, toMs: Date.now() + INTERVAL_MS });
-  const standInEndMs = Date.now();
+  standIns.push({ fromMs: hangsFromMs, toMs: Date.now() });
   await waitForSnapshots(minio, Date.now(), 1);
 
   // The leader hangs, and another node takes over. That has to happen before a snapshot is overdue, so it begins
@@ -207,7 +221,7 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
     slot: new Date(slot).toISOString(),
     bucket: bucket.get(slot)?.length ?? 0,
     directories: directories.map((directory) => directory.get(slot)?.length ?? 0),
-    maxInBucket: slot > hangsFromMs && slot - INTERVAL_MS < standInEndMs ? 2 : 1,
+    maxInBucket: standIns.some(({ fromMs, toMs }) => slot > fromMs && slot - INTERVAL_MS < toMs) ? 2 : 1,
     isPossible: !outages.some(({ fromMs, toMs }) => slot > fromMs && slot - INTERVAL_MS < toMs),
   }));
   const isExpected = ({

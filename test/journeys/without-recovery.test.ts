@@ -32,7 +32,12 @@ it('backs up, checks, verifies, downloads and alerts without any code for recove
 
   await start().line(/run done/);
   expect(await snapshotsIn(destination)).toHaveLength(1);
-  for (const args of [['verify'], ['download', join(directory, 'vault.snap')], ['check', '--send-alert']]) {
+  for (const args of [
+    ['verify'],
+    ['download', join(directory, 'vault.snap')],
+    ['download', '-'],
+    ['check', '--send-alert'],
+  ]) {
     const { code, stdout, stderr } = await start(...args).ended;
     expect(code, stdout + stderr).toBe(0);
   }

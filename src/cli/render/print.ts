@@ -51,7 +51,7 @@ export function printResult({ otherProblems = [], ...result }: Result, isJson: b
   host.out(renderResult({ ...result, problems }, screenOf(host, host.isStdoutTerminal), host.clock.now()));
 }
 
-/** Prints what a command is about to do to stderr, before it asks for a confirmation. */
+/** Prints a result to stderr, such as what a command is about to do, before it asks for a confirmation. */
 export function printPlan(plan: Result, host: Host): void {
   host.err(renderResult(plan, screenOf(host, host.isStderrTerminal), host.clock.now()));
 }

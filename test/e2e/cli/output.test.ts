@@ -1,9 +1,9 @@
 // Tests what the real process does if it has a bug or cannot write its output.
 
 import { spawn } from 'node:child_process';
-import { writeFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { createCliFixture } from '../../support/fixtures/cli-fixture.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { PROGRAM, RunningProgram, runProgram } from '../../support/program/program.ts';
@@ -58,4 +58,49 @@ it('keeps the exit code of an error that it cannot print', async () => {
 
 it('succeeds if the reader of its output has exited', async () => {
   expect(await runInShell('exec > >(true); wait $!; "$@"', ['help'])).toEqual({ code: 0, stderr: '' });
+});
+
+describe('download -', () => {
+  /** The archive is larger than the buffers of a pipe and of the spool. */
+  async function downloadInShell(script: string) {
+    const { home, config, put } = await createCliFixture();
+    const archive = await put(0.1, { archive: { padStateTo: 3_000_000 } });
+    const result = await runInShell(
+      `set -o pipefail; ${script}`,
+      ['download', '-', '--config', config],
+      home,
+    );
+    return { ...result, archive, output: join(home, 'output') };
+  }
+
+  it.each([
+    ['a file', '"$@" >output'],
+    ['a slow reader', '"$@" | dd bs=64 of=output'],
+  ])('writes exactly the archive to %s', async (_, script) => {
+    const { code, stderr, archive, output } = await downloadInShell(script);
+    expect(code, stderr).toBe(0);
+    expect(archive.equals(await readFile(output))).toBe(true);
+  });
+
+  it.each([
+    ['its reader has exited', 'exec > >(true); wait $!; "$@"', 74, 'EPIPE'],
+    ['its reader exits early', '"$@" | head -c 1000000 >/dev/null', 74, 'EPIPE'],
+    ['the disk is full', '"$@" >/dev/full', 74, 'ENOSPC'],
+    [
+      'only a part of the last chunk fits',
+      'ulimit -f 4000; head -c 1200000 /dev/zero >output; "$@" >>output',
+      74,
+      'EFBIG',
+    ],
+    [
+      'it is stopped while its reader hangs',
+      'mkfifo pipe; "$@" >pipe & exec <pipe; head -c 1 >/dev/null; kill $!; wait $!',
+      143,
+      'stopped by SIGTERM',
+    ],
+  ])('fails if %s', async (_, script, expectedCode, reason) => {
+    const { code, stderr } = await downloadInShell(script);
+    expect({ code, stderr }).toEqual({ code: expectedCode, stderr: expect.stringContaining(reason) });
+    expect(stderr).not.toContain('verified');
+  });
 });

@@ -1,8 +1,10 @@
-// Tests `download` while Vault is unreachable. test/journeys/encryption.test.ts restores the file.
+// Tests `download` while Vault is unreachable. test/journeys/encryption.test.ts restores the file, and
+// test/e2e/cli/output.test.ts writes to real pipes.
 
 import { existsSync, readdirSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs';
 import { readdir, readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { describe, expect, it } from 'vitest';
 import { run } from '../../../src/cli/run.ts';
 import { createSigningKey } from '../../support/catalog/program-host.ts';
@@ -15,6 +17,7 @@ import {
   startFakeLeader,
   timeHoursAgo,
 } from '../../support/fixtures/cli-fixture.ts';
+import { verifyArchiveBuffer } from '../../support/fixtures/verify-archive-buffer.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 
 /** Stores two snapshots that the daemon has taken, and then makes Vault unreachable. */
@@ -37,7 +40,28 @@ async function createFixture(settings: object = {}) {
     const err = (text: string) => (text.startsWith('ada downloads') ? interfere(host) : host.err(text));
     return { code: await run({ ...host, err }), stderr: host.stderr };
   };
-  return { ...fixture, older, latest, directory, file, storedPath, download, downloadWith };
+  const stream = async (flags: readonly string[] = [], isStdoutTerminal = false) => {
+    const { host, ended } = fixture.start(['download', '-', ...flags], { isStdoutTerminal });
+    return { ...(await ended), bytes: Buffer.concat(host.stdoutChunks) };
+  };
+  const forgeLatest = async (destinations = ['first', 'second']) => {
+    for (const destination of destinations) {
+      const path = storedPath(`manifests/${latest}.json`, destination);
+      await writeFile(path, (await readFile(path, 'utf8')).replace('"vault-0"', '"vault-9"'));
+    }
+  };
+  return {
+    ...fixture,
+    older,
+    latest,
+    directory,
+    file,
+    storedPath,
+    download,
+    downloadWith,
+    stream,
+    forgeLatest,
+  };
 }
 
 describe('the snapshot', () => {
@@ -87,21 +111,84 @@ describe('the snapshot', () => {
     expect(await runJson(fixture, ...command.split(' '))).toMatchObject({ code: 0, rows: [{ name: older }] });
   });
 
-  it('is refused if its signature is invalid, unless you name it', async () => {
+  it('comes from another destination if a copy is forged', async () => {
+    const { latest, download, forgeLatest } = await createFixture({ signing_key: await createSigningKey() });
+    await forgeLatest(['first']);
+    expect(await download('--snapshot', latest)).toMatchObject({
+      code: 0,
+      rows: [{ destination: 'second', signature: 'valid' }],
+    });
+  });
+
+  it('is only saved with an invalid signature if you name it, and is not called verified', async () => {
     const fixture = await createFixture({ signing_key: await createSigningKey() });
-    const { latest, directory, storedPath, download } = fixture;
-    for (const destination of ['first', 'second']) {
-      const path = storedPath(`manifests/${latest}.json`, destination);
-      await writeFile(path, (await readFile(path, 'utf8')).replace('"vault-0"', '"vault-9"'));
-    }
+    const { latest, directory, file, storedPath, download, forgeLatest } = fixture;
+    await forgeLatest();
     expect(await download()).toMatchObject({
       code: 5,
       problems: [{ message: expect.stringMatching(/sign/) }],
     });
     expect(await readdir(directory)).toEqual([]);
-    expect(await download('--snapshot', latest)).toMatchObject({
-      code: 0,
+
+    const result = await download('--snapshot', latest);
+    expect(result).toMatchObject({
+      code: 5,
+      summary: ['Saved the file, but it might be forged.'],
       rows: [{ signature: 'missing or invalid' }],
+      problems: [{ code: 'unsigned' }],
+    });
+    expect(JSON.stringify(result)).not.toMatch(/verified|restore/);
+    expect(await readFile(file)).toEqual(await readFile(storedPath(latest)));
+  });
+});
+
+describe('stdout', () => {
+  const NOTHING = { stdout: '', bytes: Buffer.alloc(0) };
+
+  it('only gets the decrypted archive, and stderr gets its checksum', async () => {
+    const identity = await generateIdentity();
+    const { latest, stream } = await createFixture({
+      identity,
+      encrypt: [await identityToRecipient(identity)],
+    });
+    const { code, stdout, stderr, bytes } = await stream();
+    expect({ code, stdout }).toEqual({ code: 0, stdout: '' });
+    expect(latest).toMatch(/\.age$/);
+    expect(stderr).toContain(latest);
+    expect(stderr).toContain((await verifyArchiveBuffer(bytes)).sha256);
+  });
+
+  it('gets nothing from a damaged copy', async () => {
+    const { latest, storedPath, stream } = await createFixture();
+    await flipByte(storedPath(latest));
+    expect(await stream()).toMatchObject({ code: 0, bytes: await readFile(storedPath(latest, 'second')) });
+    await flipByte(storedPath(latest, 'second'));
+    expect(await stream()).toMatchObject({ code: 5, ...NOTHING });
+    expect(await stream(['--snapshot', latest])).toMatchObject({ code: 65, ...NOTHING });
+  });
+
+  it('gets nothing if the signature is invalid, even if you name the snapshot', async () => {
+    const { latest, stream, forgeLatest } = await createFixture({ signing_key: await createSigningKey() });
+    await forgeLatest();
+    expect(await stream()).toMatchObject({ code: 5, ...NOTHING });
+    expect(await stream(['--snapshot', latest])).toEqual({
+      code: 5,
+      stderr: expect.stringContaining('has no valid signature, so nothing was written'),
+      ...NOTHING,
+    });
+  });
+
+  it('gets no archive in a terminal, or with --json', async () => {
+    const { stream } = await createFixture();
+    expect(await stream([], true)).toEqual({
+      code: 2,
+      stderr: expect.stringContaining('is a terminal'),
+      ...NOTHING,
+    });
+    expect(await stream(['--json'])).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining('--json'),
+      bytes: NOTHING.bytes,
     });
   });
 });

@@ -28,6 +28,7 @@ export class FakeHost implements Host {
   readonly columns: () => number;
   stdout = '';
   stderr = '';
+  readonly stdoutChunks: Buffer[] = [];
   readonly #lines: string[];
   readonly #handlers = new Map<Signal, (() => void)[]>();
 
@@ -59,6 +60,9 @@ export class FakeHost implements Host {
   // These are properties instead of methods, as in main.ts, so that they also work in a copy of this object.
   readonly out = (text: string): void => {
     this.stdout += text;
+  };
+  readonly outBytes = async (chunk: Uint8Array): Promise<void> => {
+    this.stdoutChunks.push(Buffer.from(chunk));
   };
   readonly err = (text: string): void => {
     this.stderr += text;

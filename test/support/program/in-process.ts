@@ -94,6 +94,7 @@ class InProcessChild extends EventEmitter implements ProgramChild {
       command: BUNDLE_COMMAND,
       hostname,
       out: writeTo(this.stdout),
+      outBytes: async (chunk) => void this.stdout.write(Buffer.from(chunk)),
       err: writeTo(this.stderr),
       readLine: async () => answer?.(this.#lastOutput),
       isAlive,

@@ -74,6 +74,7 @@ export function describeProgram(what: string, prepare: () => Promise<ProgramUnde
         (await run(underTest.program, ['verify', join(path, name)], { env: { PATH: underTest.path } }))
           .stdout,
       ).toContain(sha256);
+      expect(await program('download', '-')).toBe(await readFile(join(path, name), 'utf8'));
     });
 
     it('includes the drivers for all kinds of destinations', async () => {

@@ -63,6 +63,12 @@ describe('a full disk', () => {
     const elsewhere = join(fixture.directory, 'vault.snap');
     const { code, stderr } = await runProgram(['download', elsewhere, '--config', fixture.config]);
     expect(code, stderr).toBe(0);
+    // A stream cannot be taken back, so it needs the spool.
+    expect(await runProgram(['download', '-', '--config', fixture.config])).toMatchObject({
+      code: 74,
+      stdout: '',
+      stderr: expect.stringContaining('(spool_failed)'),
+    });
   });
 
   it('leaves a complete snapshot if only the manifest does not fit', async () => {

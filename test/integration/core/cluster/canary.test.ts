@@ -3,6 +3,7 @@
 
 import { expect, it, onTestFinished } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import { isAnnouncementRecent } from '../../../../src/core/cluster/deadline.ts';
 import { snapshotJob } from '../../../../src/core/cluster/jobs/snapshot-job.ts';
 import { SnapshotError } from '../../../../src/errors.ts';
 import { findProblems } from '../../../../src/monitoring/problems/problems.ts';
@@ -87,6 +88,18 @@ it('does not make a standby forget the latest snapshot when a restore replaces t
   standby.vault.secrets = restoredSecrets;
   const { destinations } = await checkNow(standby);
   expect(destinations[0]?.last?.taken_at).toBe('2026-03-01T13:00:00.000Z');
+});
+
+it('only counts as recent for as long as the current schedule allows', async () => {
+  const { clock, leader, standby } = await createLeaderAndStandby();
+  await runFor(leader, HOUR_MS / 2);
+  // The standby has saved this time while snapshots were still daily.
+  standby.state = { ...standby.state, announcement_expires_at: '2026-03-02T14:00:00.000Z' };
+  expect(isAnnouncementRecent(await checkNow(standby))).toBe(true);
+
+  await clock.advance(1.5 * HOUR_MS, 0);
+
+  expect(isAnnouncementRecent(await checkNow(standby))).toBe(false);
 });
 
 it('does not make a standby alert if a restore replaces the canary before the standby has read it', async () => {

@@ -7,11 +7,11 @@ import { printNotice, printPlan } from '../render/print.ts';
 import { exitCodeOf, type Result } from '../result.ts';
 
 /** The end of the input looks like an empty answer, so those cannot go on forever. */
-const MAX_EMPTY_ANSWERS = 3;
+export const MAX_EMPTY_ANSWERS = 3;
 
-/** How a plan has ended. With `values kept`, it only had values to replace, and the operator has declined that. */
+/** How a plan has ended. */
 export type PlanOutcome =
-  | { readonly kind: 'finished' | 'nothing to write' | 'values kept'; readonly result: Result }
+  | { readonly kind: 'finished' | 'nothing to write'; readonly result: Result }
   | { readonly kind: 'declined'; readonly result?: undefined };
 
 /**
@@ -43,6 +43,8 @@ export class ChangeDialog {
       printNotice(when, host, '     ');
     }
     if (!mightHaveOlder) printNotice('The snapshots have no older changes.', host);
+    if (path.endsWith('/') && changes.length > 1)
+      printNotice('If several belong to the accident, choose the one with the highest number.', host);
 
     const choice = await this.#ask(changes, mightHaveOlder);
     if (choice !== 'older') this.#choices.push(choice.before.getTime());

@@ -4,7 +4,7 @@ import { type Note, toNote } from '../../base/note.ts';
 import { formatCount } from '../../base/units.ts';
 import { advise, cli, SnapshotError } from '../../errors.ts';
 import { listNames } from '../../monitoring/problems/problem.ts';
-import type { Difference } from '../../recovery/secrets/difference.ts';
+import type { ChosenFolder, Difference } from '../../recovery/secrets/difference.ts';
 import type { CommandContext } from '../context.ts';
 import { formatOverwriteCommand } from '../format-command.ts';
 import type { Result } from '../result.ts';
@@ -26,21 +26,22 @@ export function addFolderResult(
   recovered: ReadonlySet<string>,
   command: PrintedCommand,
 ): Result {
-  const folders = differences.flatMap(({ folder }) => folder ?? []);
+  const folders = listFolders(differences);
   if (folders.length === 0) return result;
   const { flags } = command.context;
-  const items = differences.filter(isCountable);
-  // Nobody can get an expired item back, so in a folder, it neither differs nor makes the command fail.
-  const isExpired = ({ state, folder }: Difference) => state === 'expired' && folder !== undefined;
-  const expiredCount = items.filter(isExpired).length;
-  const open = items.filter((item) => !SETTLED_STATES.includes(item.state) && !isExpired(item));
-  const differingCount = open.filter(({ path }) => !recovered.has(path)).length;
-  const noun = folders.every(({ hasOnlySecrets }) => hasOnlySecrets) ? 'secret' : 'item';
-  const back = formatCount(open.length - differingCount, noun);
-  const expired = expiredCount > 0 ? `${expiredCount} expired, ` : '';
-  const counts = flags.dryRun
-    ? `${back} would be recovered, ${expired}${differingCount} would still differ`
-    : `${back} recovered, ${expired}${differingCount} still ${differingCount === 1 ? 'differs' : 'differ'}`;
+  const counts = { recovered: 0, left: 0, failed: 0, expired: 0 };
+  for (const item of differences.filter(isCountable)) {
+    if (recovered.has(item.path)) counts.recovered += 1;
+    else if (wasLeft(item)) counts.left += 1;
+    else if (differs(item)) counts.failed += 1;
+    else if (item.state === 'expired') counts.expired += 1;
+  }
+  const numbers = [
+    `${formatCount(counts.recovered, nounFor(folders))} ${flags.dryRun ? 'would be ' : ''}recovered`,
+    ...(counts.expired > 0 ? [`${counts.expired} expired`] : []),
+    `${counts.left} left`,
+    `${counts.failed} ${flags.dryRun ? 'would fail' : 'failed'}`,
+  ];
   const failedPaths = differences
     .filter((item) => !isCountable(item) && item.state !== 'same' && !recovered.has(item.path))
     .map(({ path }) => path);
@@ -53,10 +54,46 @@ export function addFolderResult(
   const groups = [...byState.values()].filter((group) => group.length > 1 || !group[0]!.refusal);
   return {
     ...result,
-    summary: [...(result.summary ?? []), `${failures}${counts} from the chosen state`],
-    problems: [...result.problems, ...groups.map((group) => describeKept(group, command))],
+    summary: [...(result.summary ?? []), `${failures}${numbers.join(', ')} (${describeStates(folders)})`],
+    counts,
+    problems: [
+      ...result.problems,
+      ...describeGoneAgain(folders),
+      ...groups.map((group) => describeKept(group, command)),
+    ],
     ...(!flags.json && { isSummaryLast: true }),
   };
+}
+
+export function listFolders(differences: readonly Difference[]): readonly ChosenFolder[] {
+  return [...new Set(differences.flatMap(({ folder }) => folder ?? []))];
+}
+
+export function nounFor(folders: readonly ChosenFolder[]): string {
+  return folders.every(({ hasOnlySecrets }) => hasOnlySecrets) ? 'secret' : 'item';
+}
+
+export function describeStates(folders: readonly ChosenFolder[]): string {
+  return [...new Set(folders.map(({ description }) => description))].join(' and the ');
+}
+
+/** An expired item never comes back, so in a folder, it neither differs nor makes the command fail. */
+export function differs({ state, folder }: Difference): boolean {
+  return state === 'expired' ? folder === undefined : !SETTLED_STATES.includes(state);
+}
+
+/** Whether an item stays as it is because of the operator's answer, or because a script lacks `--overwrite`. */
+export function wasLeft({ isLeft, hasOnlyWarnings, heldBack, write }: Difference): boolean {
+  return !write && Boolean(isLeft || hasOnlyWarnings || heldBack?.write);
+}
+
+export function describeGoneAgain(folders: readonly ChosenFolder[]): readonly Note[] {
+  return folders.flatMap(({ path, since }) => {
+    const names = since?.goneAgain.map((itemPath) => itemPath.slice(path.length)) ?? [];
+    if (names.length === 0) return [];
+    const message = `created after that time and deleted again, so not part of this recovery: ${names.join(', ')}`;
+    return { subject: path, message, fix: `recover each one by its own path, such as ${path}${names[0]}` };
+  });
 }
 
 /** A whole folder or engine stands for an unknown number of items, and without a choice, nothing was compared. */
@@ -71,19 +108,9 @@ function describeKept(kept: readonly Difference[], { context, cluster }: Printed
   const isSingle = kept.length === 1;
   const fact = `${formatCount(kept.length, 'value')} ${isSingle ? 'was' : 'were'} not replaced`;
   const names = listNames(kept.map(({ path }) => path));
-  const advice = advise`${describePurpose(kept)}, run ${cli(command)}`;
+  const advice = advise`to replace ${isSingle ? 'it' : 'all of them'}, run ${cli(command)}`;
   const note = toNote(undefined, new SnapshotError('refused', `${fact} (${names})`, { advice }));
   return kept.every(({ hasOnlyWarnings }) => hasOnlyWarnings) ? toWarning(note) : note;
-}
-
-/** A value that the choice does not cover was probably changed on purpose, such as a rotated password. */
-function describePurpose(kept: readonly Difference[]): string {
-  const otherCount = kept.filter(({ heldBack }) => !heldBack?.isCovered).length;
-  if (otherCount === 0) return `to replace ${kept.length === 1 ? 'it' : 'all of them'}`;
-  if (otherCount < kept.length) return `to replace all of them, including ${otherCount} from other changes`;
-  return otherCount === 1
-    ? 'nothing, unless that change was a mistake, too. To undo it'
-    : 'nothing, unless those changes were mistakes, too. To undo them';
 }
 
 export function toWarning({ code: _, ...note }: Note): Note {

@@ -6,7 +6,7 @@
 // - read-keys.ts reads unseal keys and emergency kits from files and from the configuration.
 // - key-prompt.ts asks key holders to type their keys.
 // - live-prompts.ts asks the operator for the cluster's name and for a Vault token.
-// - choose-change.ts lets the operator choose which change `recover` undoes.
+// - choose-change.ts lets the operator choose which change `recover` undoes, and choose-items.ts for which secrets.
 // - folder-result.ts says what `recover` has brought back in a folder, and what still differs.
 // - bootstrap-sidecar.ts starts `bootstrap --sidecar`, and drill-report.ts formats the result of a drill.
 

@@ -40,8 +40,8 @@ export interface SafetySnapshot {
 const STORE_RETRY_MS = 5 * MINUTE_MS;
 
 export interface SafetySnapshotRequest {
-  /** The snapshot that the cluster is about to get data from. */
-  readonly source: Snapshot;
+  /** The snapshot that the cluster is about to get data from. It is undefined for a version that Vault has. */
+  readonly source: Snapshot | undefined;
   readonly target: Pick<RestoreTarget, 'server' | 'token' | 'cluster'>;
   /**
    * The `reason` for the new snapshot's manifest. Only use `before a restore` if the whole cluster is rolled
@@ -74,11 +74,12 @@ export function keepForAWeek(sources: readonly string[]): KeepRequest {
  */
 export function chooseRecipients(
   { values }: Pick<Recovery['loaded'], 'values'>,
-  source: Pick<Snapshot, 'name' | 'claim'>,
+  source: Pick<Snapshot, 'name' | 'claim'> | undefined,
 ): Recipients | undefined {
   const { encrypt, identity } = values;
-  const isSourceEncrypted = source.name.endsWith('.age') || Boolean(source.claim?.recipients.length);
-  return encrypt ?? (isSourceEncrypted && identity ? recipientsOf(identity) : undefined);
+  const mightBeEncrypted =
+    !source || source.name.endsWith('.age') || Boolean(source.claim?.recipients.length);
+  return encrypt ?? (mightBeEncrypted && identity ? recipientsOf(identity) : undefined);
 }
 
 /**
@@ -93,7 +94,7 @@ async function saveWithDaemon(
   const { appliedIndex = 0 } = await findLeader([server], systemClock, signal);
   // Some destinations store every snapshot under the same file name. There, the daemon's new snapshot would
   // overwrite the snapshot that we are about to restore, so do not ask the daemon.
-  if (source.destination?.staticName !== undefined) return undefined;
+  if ((source ? source.destination : recovery.destinations[0])?.staticName !== undefined) return undefined;
 
   const name = await askDaemon({ reason, keep: keepForAWeek(sources) });
   if (!name) return undefined;
@@ -127,7 +128,7 @@ async function saveWithoutDaemon(
   const { token, cluster } = target;
   const { server, signal } = target.server;
   const { stall_timeout: stallTimeoutMs } = loaded.values;
-  const destination = source.destination ?? destinations[0];
+  const destination = source?.destination ?? destinations[0];
   if (destination === undefined) throw new SnapshotError('refused', 'no destination to store it');
 
   // If this host has no signing key, store the snapshot unsigned. It can still undo the change, because the

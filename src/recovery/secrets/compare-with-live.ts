@@ -113,12 +113,16 @@ async function compareItem(
   const current = await kv.readLive(store, path);
   if (!secret || !wanted) return { path, state: current.value ? 'newer' : 'gone' };
 
+  const liveVersion = current.versions.at(-1);
+  const isStillInVault =
+    current.isDeleted && sourcePath === path && isSameVersion(liveVersion, secret.version);
   if (hasExpired(live, wanted.expiresAt)) {
+    if (isStillInVault && liveVersion?.isSetToExpire)
+      return await planUndelete(live, store, path, liveVersion, current);
     const caveat = describeExpired(live, store, path, wanted.expiresAt!);
     return { ...item, state: 'expired', caveats: [isNamed ? { ...caveat, code: 'refused' } : caveat] };
   }
-  const liveVersion = current.versions.at(-1);
-  if (current.isDeleted && sourcePath === path && isSameVersion(liveVersion, secret.version)) {
+  if (isStillInVault) {
     // If Vault cannot undelete the version, the snapshot's value is written instead.
     const undelete = await planUndelete(live, store, path, liveVersion!, current);
     if (undelete.write) return undelete;

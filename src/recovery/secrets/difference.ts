@@ -2,6 +2,7 @@
 
 import type { Advice, SnapshotError } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
+import type { SecretVersion } from '../barrier/kv-records.ts';
 import type * as kv from './kv.ts';
 
 export interface ItemPaths {
@@ -53,12 +54,14 @@ export interface Difference {
   readonly state: ItemState | SnapshotError;
   /** When the compared snapshot was taken. It is undefined if no snapshot was needed. */
   readonly takenAt?: Date | undefined;
+  /** The snapshot that has the value of a secret or policy. */
+  readonly source?: Snapshot;
   /** With a chosen time, this is when the last snapshot before that time was taken. */
   readonly asOf?: Date | undefined;
   /** The version of the value to recover. This and the next field only exist in KV version 2. */
   readonly version?: kv.VersionStamp | undefined;
   /** The latest version in Vault, which can be deleted. */
-  readonly liveVersion?: kv.VersionStamp | undefined;
+  readonly liveVersion?: SecretVersion | undefined;
   /** If another transit key has taken the item's name, this is a path to which it can be recovered instead. */
   readonly alternativePath?: string;
   /** If the item is an engine, this is the snapshot that contains the engine. */
@@ -68,6 +71,8 @@ export interface Difference {
   readonly folder?: ChosenFolder;
   /** This is set if something newer is in the way of an item in a folder. */
   readonly heldBack?: HeldBack;
+  /** Whether the operator has chosen to leave the item as it is. */
+  readonly isLeft?: boolean;
   /** Whether the item's notes are only warnings, so that it does not make the command fail. */
   readonly hasOnlyWarnings?: boolean;
   /** Whether Vault keeps no version of the value that a write replaces. */
@@ -86,22 +91,40 @@ export interface Difference {
   readonly write?: (() => Promise<void>) | undefined;
 }
 
-export interface ChosenFolder {
-  /** The path to read from, as in `ItemPaths`. */
-  readonly path: string;
+export interface ChosenFolder extends ItemPaths {
   /** The chosen time, or the name of the chosen snapshot. */
   readonly state: Date | string;
+  /** Says which time the values are from, such as `snapshot from 2026-03-01 12:00:00Z`. */
+  readonly description: string;
   /** The named snapshot, or the last one before the time. */
   readonly snapshot: Snapshot | undefined;
   /** Whether it has neither policies nor transit keys. */
   readonly hasOnlySecrets: boolean;
+  /** This is only set in a terminal, and not with `--to`. */
+  readonly since?: LaterChanges;
+}
+
+/** What versions and snapshots show about a folder since the chosen state. The paths have no namespace. */
+export interface LaterChanges {
+  readonly lastChanges: ReadonlyMap<string, LastChange>;
+  readonly changedRepeatedly: ReadonlySet<string>;
+  /** The items that Vault serves, and the chosen state lacks. */
+  readonly created: readonly string[];
+  /** The items that were created and then deleted, so that neither Vault nor the chosen state has them. */
+  readonly goneAgain: readonly string[];
+  /** The last change before the chosen state, if the snapshots that were read have any. */
+  readonly olderChange: { readonly what: string; readonly when: string } | undefined;
+}
+
+export interface LastChange {
+  readonly time: Date;
+  /** Whether Vault has recorded the time. Otherwise, the change happened at some point after it. */
+  readonly isExact: boolean;
 }
 
 interface HeldBack {
   /** Replaces the current value, or hides a newer deleted version. It is undefined if that is impossible. */
   readonly write: (() => Promise<void>) | undefined;
-  /** An entry from the list of changes covers the items that it names. `--before` and `--snapshot` cover all. */
-  readonly isCovered: boolean;
 }
 
 /** A warning for the operator about something that a recovery does not bring back, or could not confirm. */

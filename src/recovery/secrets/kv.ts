@@ -40,6 +40,8 @@ export interface SecretsEngine extends KvAccess {
 }
 
 const POLICIES_MOUNT = 'sys/policies/acl/';
+/** Vault lists this policy, but does not store it, so no snapshot has it. */
+export const ROOT_POLICY = `${POLICIES_MOUNT}root`;
 
 export const SINGLE_ROLE_ADVICE = advise`to get back a role or another entry, copy it from a snapshot: see
     ${guideLink('docs/recover-engines.md#recover-a-single-role')}`;
@@ -182,7 +184,7 @@ export async function isFolder(engine: SecretsEngine, path: string): Promise<boo
   }
 }
 
-/** Returns the paths of all secrets below a folder in KV version 2, except in folders that cannot be listed. */
+/** Returns the paths of all secrets below a folder, except in folders that cannot be listed. */
 export async function listSecrets(engine: SecretsEngine, folder: string): Promise<readonly string[]> {
   const request = requestPath(`${apiFolder(engine, 'metadata')}${nameIn(engine, folder)}`, undefined, {
     list: 'true',

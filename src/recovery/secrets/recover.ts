@@ -35,6 +35,7 @@ import {
   toExpectedError,
   toSnapshotError,
 } from '../../errors.ts';
+import { listNames } from '../../monitoring/problems/problem.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import { lockRecovery, type Recovery } from '../recovery.ts';
 import { type SafetySnapshotRequest, saveCurrentState } from '../restore/safety-snapshot.ts';
@@ -99,11 +100,9 @@ async function toKeyFolder(live: LiveCluster, request: RecoveryRequest): Promise
   return engine?.mount === folder ? { ...request, path: folder, targetPath: folder } : request;
 }
 
-/** Whether the plan has an engine, or replaces a value in a folder that Vault then has no version of. */
+/** Whether the plan has an engine, or replaces a value that Vault then has no version of. */
 export function needsSavedState(planned: readonly Difference[]): boolean {
-  return planned.some(
-    ({ engineSnapshot, folder, losesCurrentValue }) => engineSnapshot || (folder && losesCurrentValue),
-  );
+  return planned.some(({ engineSnapshot, losesCurrentValue }) => engineSnapshot || losesCurrentValue);
 }
 
 /**
@@ -120,10 +119,18 @@ export async function saveAndWrite(
   const sources = [
     ...new Set(
       [...engines, ...planned].flatMap(
-        ({ engineSnapshot, folder }) => engineSnapshot ?? folder?.snapshot ?? [],
+        ({ engineSnapshot, folder, source }) => engineSnapshot ?? folder?.snapshot ?? source ?? [],
       ),
     ),
   ];
+  const replaced = planned.filter(({ losesCurrentValue }) => losesCurrentValue);
+  if (engines.length === 0 && !replaced.some(({ folder }) => folder)) {
+    await saveBeforeWrite(recovery, target, sources, askDaemon).catch((thrown: unknown) =>
+      warnOfUnsavedValues(recovery, replaced, thrown),
+    );
+    return { results: await writeAll(planned, recovery), summary: [] };
+  }
+
   const release = await lockRecovery(recovery, target.server.address, target.cluster.cluster_id);
   try {
     await saveBeforeWrite(recovery, target, sources, askDaemon).catch((thrown: unknown) =>
@@ -150,7 +157,7 @@ async function saveBeforeWrite(
 ): Promise<void> {
   const hasStaticName = sources.some(({ destination }) => destination?.staticName !== undefined);
   await saveCurrentState(recovery, {
-    source: sources[0]!,
+    source: sources[0],
     target,
     reason: 'on request',
     // Pin the source snapshots. Otherwise, adding a snapshot could make retention delete
@@ -161,6 +168,23 @@ async function saveBeforeWrite(
     // take the snapshot.
     askDaemon: hasStaticName ? async () => undefined : askDaemon,
   });
+}
+
+/**
+ * Values that the operator has named are replaced even if they cannot be saved, because a token for those secrets
+ * has to be enough. In a terminal, this throws unless they agree.
+ */
+async function warnOfUnsavedValues(
+  { print, confirm, signal }: Recovery,
+  replaced: readonly Difference[],
+  thrown: unknown,
+): Promise<void> {
+  const advice = 'to keep both values, add --to with an unused path';
+  const names = listNames(replaced.map(({ path }) => path));
+  print(`cannot save the current state: ${toExpectedError(thrown, signal).message}`);
+  print(`${names}: the current value will be lost; ${advice}`);
+  if (confirm && !(await confirm('Replace it anyway?')))
+    throw new SnapshotError('refused', 'not confirmed', { advice });
 }
 
 /**

@@ -69,6 +69,7 @@ async function runCommand(command: string, operator: Operator, fixture: Fixture)
   const unexpectedPrompts: string[] = [];
   const answer = (prompt: string) => {
     if (prompt.endsWith('[y/N] ')) return 'y';
+    if (prompt.startsWith('Recover which?')) return 'all';
     if (/recovery key \d/.test(prompt)) return keys.shift() ?? '';
     unexpectedPrompts.push(prompt);
     return '';

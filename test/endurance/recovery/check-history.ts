@@ -86,7 +86,7 @@ async function checkCommand(model: Model, cluster: RealCluster, args: readonly s
     args,
     operator && ((screen) => operator.answer(screen)),
   );
-  const answers = operator && { named: operator.named, overwrite: operator.overwrite };
+  const answers = operator && { named: operator.named, left: operator.left, overwrite: true };
   const request = { ...parseCommand(model, args), ...answers, isPrinted };
   const served = await cluster.readServed();
   const printed = listPrintedCommands(output);

@@ -156,24 +156,24 @@ export const EXAMPLES: Readonly<Record<string, Example>> = {
     steps: [write, snapshot, destroy, snapshot, write],
     runs: [refused, recovered(1)],
   },
-  'replaces the values that the chosen entry names, and only lists a rotated one': {
+  'replaces the values that the operator chooses, and leaves a rotated one': {
     goal: 'folder',
     dialog: { entry: 1, replaces: true },
     steps: overwriteTwo,
-    runs: [twoRecovered, { code: 0, written: { [THIRD]: 3 } }],
+    runs: [twoRecovered],
   },
   'replaces the values of an entry in KV version 1, after a declined plan': {
     kvVersion: 1,
     goal: 'folder',
     dialog: { entry: 1, slips: true, replaces: true },
     steps: overwriteTwo,
-    runs: [twoRecovered, { code: 0, written: { [THIRD]: 3 } }],
+    runs: [twoRecovered],
   },
-  'succeeds if the operator declines to replace the values of an entry': {
+  'succeeds if the operator leaves all values': {
     goal: 'folder',
     dialog: { entry: 1, replaces: false },
     steps: overwriteTwo,
-    runs: [nothingToWrite, allRecovered],
+    runs: [nothingToWrite],
   },
   'fails for an overwritten folder with --yes alone, and prints one command for all of it': {
     goal: 'folder',

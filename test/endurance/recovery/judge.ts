@@ -3,9 +3,9 @@
 // - Whatever a command writes is what Vault served at the named moment, or for a lost secret or engine, last.
 // - With exit code 0, all of that is back. Nothing else ever changes.
 // - Going back to before an entry in the list of changes undoes all that the entry names.
-// - A folder only replaces a value, or buries a newer deleted version, if the choice covers that secret and the
-//   operator has agreed. An entry covers the secrets that it names, and a time or a snapshot covers all.
-// - The exit code is 5 if a covered secret still differs, unless the operator has declined to replace its value.
+// - A folder only replaces a value, or buries a newer deleted version, if the operator has chosen that secret, or a
+//   script has `--overwrite`.
+// - The exit code is 5 if a secret still differs, unless it was left on purpose.
 // - Without a time, a folder or a secret that Vault serves only gets a list of choices.
 // - A command can only fail for a reason that the model knows.
 //
@@ -43,7 +43,9 @@ export interface Request {
   readonly snapshot?: ModelSnapshot | undefined;
   /** The secrets of the entry that the operator has chosen in a terminal. */
   readonly named?: readonly string[] | undefined;
-  /** Whether to replace values in a folder. It is undefined without a flag or an answer. */
+  /** The secrets that the operator has left out in a terminal. */
+  readonly left?: readonly string[];
+  /** Whether to replace values in a folder. It is undefined for a script without a flag. */
   readonly overwrite?: boolean | undefined;
   /** Whether an earlier command has printed this one. */
   readonly isPrinted: boolean;
@@ -237,20 +239,15 @@ function judgeRecovery(
 /** Whether this secret is a reason for the command to fail. */
 function hasReasonToDiffer(model: Model, path: PathHistory, request: Request, target: Target): boolean {
   const { name, traced } = target;
-  if (!traced) return false;
-  const { goal, named, overwrite } = request;
+  const { goal, left, overwrite } = request;
+  if (!traced || left?.includes(name)) return false;
   const live = liveVersion(model, name);
   if (goal === 'folder' && isServed(live)) {
-    if (live.value === traced.value || !isCovered(request, name) || overwrite === false) return false;
-    const isUnansweredScript = overwrite === undefined && !named;
-    return isUnansweredScript || path.isLost(name, traced);
+    if (live.value === traced.value || overwrite === false) return false;
+    return overwrite === undefined || path.isLost(name, traced);
   }
-  const isHeldBack = wouldBury(model, request, name, traced) && isCovered(request, name) && !overwrite;
+  const isHeldBack = wouldBury(model, request, name, traced) && !overwrite;
   return isHeldBack || path.isLost(name, traced);
-}
-
-function isCovered({ named }: Request, name: string): boolean {
-  return named?.includes(name) ?? true;
 }
 
 /** With `isDue`, the secret has to be back, unless the operator has chosen otherwise. */
@@ -266,16 +263,16 @@ function judgeSecret(
   const isChanged = !isDeepStrictEqual(before, after);
   const rightVersion = [traced, actual].find((version) => version && version.value === after?.value);
   const hasValue = request.goal === 'folder' && isServed(liveVersion(model, name));
-  const canReplace = isCovered(request, name) && request.overwrite === true;
-  const isKept = isCovered(request, name)
-    ? hasValue && request.overwrite === false
-    : hasValue || (traced !== undefined && wouldBury(model, request, name, traced));
+  const isLeft = request.left?.includes(name) ?? false;
+  const canReplace = request.overwrite === true;
+  const isKept = isLeft || (hasValue && request.overwrite === false);
   const canStayAway = request.goal !== 'secret' && !request.named?.includes(name) && !(traced && actual);
   const isSettled = !isDue || rightVersion !== undefined || canStayAway;
   const right = [traced, actual].map((version) => version?.value ?? 'nothing').join(' or ');
   return listViolations({
     [`${name}: wrote something else than ${right}`]: isChanged && !rightVersion,
     [`${name}: wrote the value that it already had`]: isChanged && before?.value === after?.value,
+    [`${name}: was written, although it was left out`]: isChanged && isLeft,
     [`${name}: replaced a value in a folder`]: isChanged && hasValue && !canReplace,
     [`${name}: buried a newer deleted version`]:
       isChanged && !canReplace && rightVersion !== undefined && wouldBury(model, request, name, rightVersion),

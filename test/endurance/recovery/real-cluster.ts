@@ -32,7 +32,11 @@ export class RealCluster implements Actions {
   #nodes: readonly VaultNode[];
   #hasFaults = false;
 
-  constructor(servers: VaultCluster, directory: string, { kvVersion, destinationCount }: History) {
+  constructor(
+    servers: VaultCluster,
+    directory: string,
+    { kvVersion, destinationCount }: Pick<History, 'kvVersion' | 'destinationCount'>,
+  ) {
     this.#servers = servers;
     this.#nodes = servers.nodes;
     this.#directory = directory;
@@ -99,7 +103,7 @@ export class RealCluster implements Actions {
     for (const mount of await this.#readMounts()) {
       served[mount] = {};
       for (const name of SECRET_NAMES) {
-        const description = await this.#describeSecret(mount, name);
+        const description = await this.describeSecret(mount, name);
         if (description) served[mount][name] = description;
       }
     }
@@ -251,7 +255,7 @@ export class RealCluster implements Actions {
     return MOUNTS.filter((mount) => enabled?.[mount]);
   }
 
-  async #describeSecret(mount: string, name: string): Promise<Served[string][string] | undefined> {
+  async describeSecret(mount: string, name: string): Promise<Served[string][string] | undefined> {
     if (!this.#isVersioned) {
       const secret = await this.#send<{ value: number }>('GET', `${mount}${name}`);
       return secret && { number: 1, value: secret.value };

@@ -33,7 +33,7 @@ it('recovers secrets, a folder, an engine and a role on a node where nothing is 
   const folder = `secret/team/ci/api ${overwritten}`;
   await host.must('vault secrets enable -path=apps kv-v2');
   await until('the new engine', () => put('apps/a apps/b', 'good'));
-  await put(`secret/team/db secret/team/ldap ${folder}`, 'good');
+  await put(`secret/team/db secret/team/ldap secret/team/ci/token ${folder}`, 'good');
   await follow(SECRETS, 'vault-snapshotd snapshot');
   // The guides go back by hours or a day, and this host is younger than that.
   const before = new Date().toISOString();
@@ -47,7 +47,9 @@ it('recovers secrets, a folder, an engine and a role on a node where nothing is 
   await follow(SECRETS, 'recover secret/team/ldap', { token });
   await put(overwritten, 'bad');
   await host.must('vault kv delete secret/team/ci/api');
+  await put('secret/team/ci/token', 'rotated');
   await follow(SECRETS, 'recover secret/team/ci/', { token });
+  expect(await get('secret/team/ci/token')).toBe('rotated\n');
   expect(await get(`secret/team/db secret/team/ldap ${folder}`)).toBe('good\n'.repeat(5));
 
   await put(overwritten, 'worse');
@@ -155,7 +157,7 @@ echo '${S3_VARIABLES}' | sudo tee -a ${DIRECTORY}/snapshot.env`);
     const login = isLoggedIn ? `export VAULT_TOKEN=${token}` : '';
     const terminal = host.openTerminal(`set -e; cd; ${login}\n${filled}`, 80);
     for (const line of [...prompts, ...shown]) {
-      const [, question, answer] = /(\[y\/N\]|quit\]|\):) (\S+)$/.exec(line) ?? [];
+      const [, question, answer] = /(\[y\/N\]|quit\]|or n\]|\):) (\S+|all but .+)$/.exec(line) ?? [];
       const secret = line === 'Your Vault token:' ? token : host.unsealKeys[KEY_PROMPTS.indexOf(line)];
       const input = secret ?? answer?.replace(CLUSTER_NAME, clusterName);
       if (input === undefined) continue;
@@ -166,11 +168,9 @@ echo '${S3_VARIABLES}' | sudo tee -a ${DIRECTORY}/snapshot.env`);
     // A progress message ends with a carriage return, and the next text replaces it.
     const lines = terminal.lines.map((line) => line.split('\r').at(-1));
     // Whether a change has one time or two depends on whether its writes fall into the same second.
-    const output = lines
-      .join('\n')
-      .replaceAll(clusterName, CLUSTER_NAME)
-      .replaceAll(/between (\S+ \S+Z) and .*/g, 'at $1');
-    expect(missingLines(shown, output), output).toEqual([]);
+    const withOneTime = (text: string) => text.replaceAll(/between (\S+ \S+Z) and .*/g, 'at $1');
+    const output = withOneTime(lines.join('\n').replaceAll(clusterName, CLUSTER_NAME));
+    expect(missingLines(shown.map(withOneTime), output), output).toEqual([]);
     return output;
   }
   return { host, follow };

@@ -20,6 +20,10 @@ it.each([
   expect(splitWrites(writes)).toEqual(entries);
 });
 
+it('begins a new entry after a pause of over a minute', () => {
+  expect(splitWrites({ 1000: 'a', 61001: 'b', 121001: 'c', 122000: 'd' })).toEqual(['bcd', 'a']);
+});
+
 it('puts each event into one entry whose time undoes it', () => {
   const event = fc
     .tuple(fc.nat(20), fc.nat(20))

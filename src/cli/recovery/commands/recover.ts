@@ -42,7 +42,7 @@ import { SourceCheck } from '../../../recovery/secrets/search/source-check.ts';
 import {
   answerFromFlags,
   applyAnswer,
-  listReplaceable,
+  leaveItem,
   type OverwriteAnswer,
 } from '../../../recovery/secrets/write/replacements.ts';
 import { withLatestIntact } from '../../../selection/choose.ts';
@@ -57,7 +57,17 @@ import { printNotice, printPlan } from '../../render/print.ts';
 import type { Result, Row } from '../../result.ts';
 import { withSelection } from '../../selection.ts';
 import { ChangeDialog, type PlanOutcome } from '../choose-change.ts';
-import { addFolderResult, mergeIdenticalNotes, type PrintedCommand, toWarning } from '../folder-result.ts';
+import { chooseItems } from '../choose-items.ts';
+import {
+  addFolderResult,
+  describeGoneAgain,
+  differs,
+  listFolders,
+  mergeIdenticalNotes,
+  type PrintedCommand,
+  toWarning,
+  wasLeft,
+} from '../folder-result.ts';
 import { askForNewToken, confirmCluster, readOperatorToken } from '../live-prompts.ts';
 import { withRecovery } from '../recovery.ts';
 
@@ -108,6 +118,8 @@ interface RecoverCommand {
 interface Plan {
   readonly differences: readonly Difference[];
   readonly toWrite: readonly Difference[];
+  /** Whether the operator has chosen the items from a table, which the result then does not repeat. */
+  readonly isChosen?: boolean;
   readonly requests: readonly RecoveryRequest[];
 }
 
@@ -242,7 +254,7 @@ function isNamed(path: string, requests: readonly RecoveryRequest[]): boolean {
 }
 
 /**
- * Shows the plan, asks for a confirmation and whether to replace values, and writes. If the plan includes an
+ * Shows the plan, asks for a confirmation or for the items of a folder, and writes. If the plan includes an
  * engine, `--yes` is not enough: the operator has to type the cluster's name, or pass it with `--confirm`.
  */
 async function confirmAndWrite(
@@ -254,30 +266,30 @@ async function confirmAndWrite(
   const { flags, host } = context;
   const command = { context, cluster: recovery.loaded.key };
   const flagAnswer = answerFromFlags(flags);
-  let plan = toPlan(found, requests, flagAnswer);
-  if (flags.dryRun) return { kind: 'finished', result: describeDryRun(plan, command) };
-  const toAsk = flagAnswer === 'unanswered' && recovery.confirm ? listReplaceable(plan.differences) : [];
-  if (plan.toWrite.length + toAsk.length === 0)
-    return { kind: 'nothing to write', result: describeResult(plan, new Map(), command) };
+  if (flags.dryRun)
+    return { kind: 'finished', result: describeDryRun(toPlan(found, requests, flagAnswer), command) };
+  // A terminal offers every value for replacement, because the operator then chooses among them.
+  const proposal = toPlan(
+    found,
+    requests,
+    recovery.confirm && flagAnswer !== 'keep' ? 'replace' : flagAnswer,
+  );
+  if (proposal.toWrite.length === 0)
+    return { kind: 'nothing to write', result: describeResult(proposal, new Map(), command) };
 
-  const hasEngines = plan.toWrite.some(({ engineSnapshot }) => engineSnapshot);
-  const isConfirmedByFlag = hasEngines ? flags.confirm : flags.yes;
-  if (!isConfirmedByFlag) printPlan(describePreview(plan, toAsk, context), host);
-  const hasTwoQuestions = plan.toWrite.length > 0 && toAsk.length > 0;
-  if (hasTwoQuestions)
-    host.err(
-      `\nTwo questions follow. The second is about replacing ${formatCount(toAsk.length, 'value')}.\n`,
-    );
-  const items = `${formatCount(plan.toWrite.length, 'item')} to ${live.server.address}`;
+  const needsChoice = recovery.confirm && proposal.toWrite.some(({ folder }) => folder);
+  const plan = needsChoice ? await askForItems(proposal, live, context) : proposal;
+  if (!plan) return { kind: 'declined' };
+
+  const { toWrite } = plan;
+  const hasEngines = toWrite.some(({ engineSnapshot }) => engineSnapshot);
+  const isConfirmed = plan.isChosen || (hasEngines ? flags.confirm : flags.yes);
+  if (!isConfirmed) printPlan(describePreview(plan, context), host);
+  const items = `${formatCount(toWrite.length, 'item')} to ${live.server.address}`;
   if (hasEngines)
     await confirmCluster(`This writes ${items}.`, await live.server.describe(), recovery, context);
-  else if (plan.toWrite.length > 0 && !flags.yes && !(await confirm(`\nWrite ${items}?`, context)))
-    return { kind: 'declined' };
+  else if (!isConfirmed && !(await confirm(`\nWrite ${items}?`, context))) return { kind: 'declined' };
 
-  const verb = hasTwoQuestions ? 'Also replace' : 'Replace';
-  if (toAsk.length > 0) plan = toPlan(found, requests, await askToReplace(toAsk, verb, context));
-  const { toWrite } = plan;
-  if (toWrite.length === 0) return { kind: 'values kept', result: describeResult(plan, new Map(), command) };
   if (!needsSavedState(toWrite))
     return { kind: 'finished', result: describeResult(plan, await writeAll(toWrite, recovery), command) };
 
@@ -290,15 +302,22 @@ async function confirmAndWrite(
   };
 }
 
-async function askToReplace(
-  items: readonly Difference[],
-  verb: string,
+/** Returns the plan with the items that the operator chooses, or undefined if they decline it. */
+async function askForItems(
+  plan: Plan,
+  live: LiveCluster,
   context: CommandContext,
-): Promise<OverwriteAnswer> {
-  context.host.err('\n');
-  printNotice(`Changed since the chosen state: ${listNames(items.map(({ path }) => path))}`, context.host);
-  const values = items.length === 1 ? 'this value' : `these ${items.length} values`;
-  return (await confirm(`${verb} ${values}?`, context)) ? 'replace' : 'keep';
+): Promise<Plan | undefined> {
+  const isOffered = (item: Difference) => item.write || (item.folder && differs(item) && !wasLeft(item));
+  const preview = describePreview(plan, context);
+  const problems = [...preview.problems, ...describeGoneAgain(listFolders(plan.differences))];
+  const offered = plan.differences.filter(isOffered);
+  const chosen = await chooseItems(offered, { ...preview, problems }, live.server.address, context);
+  if (!chosen) return undefined;
+  const differences = plan.differences.map((item) =>
+    isOffered(item) && !chosen.has(item.path) ? leaveItem(item) : item,
+  );
+  return { ...plan, differences, toWrite: differences.filter(({ write }) => write), isChosen: true };
 }
 
 function withLiveCluster(recovery: Recovery, live: LiveCluster): Recovery {
@@ -359,14 +378,8 @@ function listPlannedOutcomes({ toWrite }: Plan): Map<string, string> {
   return outcomes;
 }
 
-/** Describes the plan before the questions. `toAsk` has the items whose replacement needs an answer of its own. */
-function describePreview(plan: Plan, toAsk: readonly Difference[], { host }: CommandContext): Result {
-  const outcomes = listPlannedOutcomes(plan);
-  for (const { path } of toAsk) outcomes.set(path, 'replaced if you agree');
-  const differences = plan.differences.map((difference) =>
-    outcomes.has(difference.path) ? { ...difference, hasOnlyWarnings: !difference.write } : difference,
-  );
-  const preview = describeDifferences(differences, outcomes, plan.requests);
+function describePreview(plan: Plan, { host }: CommandContext): Result {
+  const preview = describeDifferences(plan.differences, listPlannedOutcomes(plan), plan.requests);
   return host.isStderrTerminal ? { ...preview, problems: mergeIdenticalNotes(preview.problems) } : preview;
 }
 
@@ -391,7 +404,7 @@ function describeResult(
 ): Result {
   const { differences, toWrite, requests } = plan;
   const result =
-    toWrite.length > 0
+    toWrite.length > 0 || plan.isChosen
       ? describeWritten(plan, outcomes, command.context.flags)
       : describeDifferences(differences, outcomes, requests);
   const recovered = new Set([...outcomes.keys()].filter((path) => outcomes.get(path) === 'recovered'));
@@ -408,11 +421,18 @@ function conclude(
   return addFolderResult({ ...result, problems }, differences, recovered, command);
 }
 
-function describeWritten({ differences, toWrite, requests }: Plan, outcomes: Outcomes, flags: Flags): Result {
-  const result = describeDifferences(differences, outcomes, requests);
-  const rows = flags.json ? result.rows : result.rows.map(mergeFormerState);
+function describeWritten(plan: Plan, outcomes: Outcomes, flags: Flags): Result {
+  const { differences, toWrite, requests, isChosen } = plan;
+  const table = describeDifferences(differences, outcomes, requests);
   const reminders = toWrite.some(({ needsRaw }) => needsRaw) ? [DISABLE_RAW_REMINDER] : [];
-  return { ...result, rows, problems: [...result.problems, ...reminders] };
+  const result = { ...table, problems: [...table.problems, ...reminders] };
+  if (flags.json) return result;
+  if (!isChosen) return { ...result, rows: result.rows.map(mergeFormerState) };
+
+  const left = new Set(differences.filter(wasLeft).map(({ path }) => path));
+  const failures = result.rows.filter((row) => row.result !== 'recovered' && !left.has(String(row.path)));
+  const summary = left.size > 0 ? [`left alone: ${listNames([...left])}`] : [];
+  return { ...result, summary, rows: failures.map(mergeFormerState) };
 }
 
 const DISABLE_RAW_REMINDER: Note = {
@@ -556,10 +576,11 @@ function describeDifferences(
 }
 
 /** Says which snapshot's state is used for an item whose changes have no recorded time. */
-function explainTime({ asOf, takenAt, state, version }: Difference): readonly string[] {
+function explainTime({ asOf, takenAt, state, version, folder }: Difference): readonly string[] {
   const isRecorded = version !== undefined && state !== 'missing' && state !== 'destroyed';
   if (!asOf || isRecorded || state instanceof SnapshotError) return [];
-  if (!version) return [`using the state in the snapshot from ${formatTime(asOf)}`];
+  // A folder names that snapshot in its own lines.
+  if (!version) return folder ? [] : [`using the state in the snapshot from ${formatTime(asOf)}`];
   return [`purged or destroyed secrets: using the snapshot from ${formatTime(takenAt ?? asOf)}`];
 }
 
@@ -585,9 +606,10 @@ function toRow(
  * undefined for an item that is not written.
  */
 function toNotes(
-  { path: subject, state, refusal, caveats = [] }: Difference,
+  { path: subject, state, refusal, isLeft, caveats = [] }: Difference,
   outcome: string | SnapshotError | undefined,
 ): readonly Note[] {
+  if (isLeft) return caveats;
   if (outcome instanceof SnapshotError) return [toNote(subject, outcome)];
   if (state instanceof SnapshotError) return [toNote(subject, state)];
   if (refusal) return [toNote(subject, refusal)];

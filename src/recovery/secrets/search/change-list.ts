@@ -1,10 +1,8 @@
 import { type SnapshotError, toExpectedError } from '../../../errors.ts';
 import { type PathChange, readChanges } from './changes.ts';
-import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
+import { type DecryptedSnapshot, READ_AHEAD, type SearchContext } from './history-reader.ts';
 
 const PAGE_SIZE = 10;
-/** Once a page has a change, this limits how much more is read to fill it. */
-const READ_AHEAD = { snapshots: 24, bytes: 200_000_000 };
 
 /** The changes of a path, latest first. It keeps what it has read, so that the operator can return to the list. */
 export class ChangeList {
@@ -14,6 +12,7 @@ export class ChangeList {
   readonly #steps: ReturnType<typeof readChanges>;
   readonly #changes: PathChange[];
   #shownCount: number;
+  #expired: readonly string[] | undefined;
   #end: { readonly pathExists: boolean } | undefined;
   /** An error while reading ahead only matters if the operator asks for older changes. */
   #postponedError: SnapshotError | undefined;
@@ -21,13 +20,23 @@ export class ChangeList {
   constructor(context: SearchContext, first: DecryptedSnapshot, path: string, known: readonly PathChange[]) {
     this.context = context;
     this.known = known;
-    this.#steps = readChanges(context, first, path);
+    this.#steps = readChanges(context, context.history.readFrom(first), path);
     this.#changes = [...known];
     this.#shownCount = known.length;
   }
 
   get shown(): readonly PathChange[] {
     return this.#changes.slice(0, this.#shownCount);
+  }
+
+  /** All changes that were read so far, even those beyond the last page. */
+  get found(): readonly PathChange[] {
+    return this.#changes;
+  }
+
+  /** The names of the secrets that have expired in Vault. */
+  get expired(): readonly string[] {
+    return this.#expired ?? [];
   }
 
   get mightHaveOlder(): boolean {
@@ -52,7 +61,7 @@ export class ChangeList {
     let bytes = 0;
     try {
       for (let count = 0; count < READ_AHEAD.snapshots; count++) {
-        if (this.#end || this.#changes.length >= wantedCount || bytes >= READ_AHEAD.bytes) break;
+        if (this.#end || this.#changes.length > wantedCount || bytes >= READ_AHEAD.bytes) break;
         bytes += await this.#readSnapshot();
       }
     } catch (thrown) {
@@ -73,6 +82,7 @@ export class ChangeList {
       this.#end = { pathExists: step.value };
       return 0;
     }
+    this.#expired ??= step.value.expired;
     for (const change of step.value.changes)
       if (!this.known.some(({ before }) => before.getTime() === change.before.getTime()))
         this.#changes.push(change);

@@ -21,8 +21,7 @@ export interface PathChange {
   readonly when: string;
   /** The time that names the state before this change. */
   readonly before: Date;
-  /** The items that it names, with their namespace. Going back to `before` undoes the change for all of them. */
-  readonly paths: ReadonlySet<string>;
+  readonly events: readonly ItemEvent[];
 }
 
 type Item = Pick<StoredSecret, 'versions'> & Partial<Pick<StoredSecret, 'kind' | 'fingerprint' | 'value'>>;
@@ -35,13 +34,24 @@ interface State {
 }
 
 /** The end of a value that Vault has served. */
-interface ItemEvent extends UndoWindow {
+export interface ItemEvent extends UndoWindow {
   readonly kind: 'deleted' | 'overwritten';
   readonly path: string;
   /** Only KV version 2 records a time, and only for a write and a soft deletion. */
   readonly time?: Date | undefined;
+  /** The latest time at which it can have happened. */
+  readonly latestMs: number;
   /** The version that came next. After a deletion, it has created the secret again. */
   readonly next?: SecretVersion | undefined;
+}
+
+/** What has happened between a snapshot and the next state. */
+interface Step {
+  readonly changes: readonly PathChange[];
+  /** The size of the snapshot. */
+  readonly bytes: number;
+  /** The names of the secrets that have expired by the next state. An expiry does not count as a change. */
+  readonly expired: readonly string[];
 }
 
 const NOTHING: State = { time: new Date(0), items: new Map() };
@@ -60,28 +70,30 @@ export function listVersionChanges(
 }
 
 /**
- * Goes back from Vault through the snapshots, and yields the changes since each one, with its size. Returns whether
- * the path exists in any of these states.
+ * Goes back from Vault through the snapshots, and yields the changes since each one. Returns whether the path
+ * exists in any of these states.
  */
 export async function* readChanges(
   context: SearchContext,
-  first: DecryptedSnapshot,
+  snapshots: AsyncIterable<DecryptedSnapshot>,
   path: string,
-): AsyncGenerator<{ readonly changes: readonly PathChange[]; readonly bytes: number }, boolean> {
+): AsyncGenerator<Step, boolean> {
   const { history, live } = context;
   const fullPath = withNamespace(live, path);
-  let newer = await readVaultState(context, first, path);
-  let exists = newer.items.size > 0;
-  for await (const contents of history.readFrom(first)) {
+  let newer: State | undefined;
+  let exists = false;
+  for await (const contents of snapshots) {
+    newer ??= await readVaultState(context, contents, path);
     const older = {
       time: contents.takenAt,
       items: listItems(context.recovery, contents.secrets, fullPath),
       engineUuid: history.findEngineUuid(fullPath, contents),
     };
-    exists ||= older.items.size > 0;
+    exists ||= older.items.size + newer.items.size > 0;
     yield {
       changes: compareStates(fullPath, older, newer),
       bytes: contents.snapshot.summary.meta.stateBytes,
+      expired: listExpired(newer).map((itemPath) => itemPath.slice(fullPath.length)),
     };
     newer = older;
   }
@@ -124,6 +136,15 @@ async function readUnversionedItems(
   return items;
 }
 
+function listExpired({ time, items }: State): readonly string[] {
+  return [...items].filter(([, item]) => hasExpired(item, time)).map(([path]) => path);
+}
+
+function hasExpired(item: Item | undefined, time: Date): boolean {
+  const { isSetToExpire = false, isDestroyed } = item?.versions.at(-1) ?? {};
+  return isSetToExpire && !isDestroyed && !isServed(item, time);
+}
+
 /** Returns the changes between two states, latest first. */
 function compareStates(wantedPath: string, older: State, newer: State): readonly PathChange[] {
   const paths = [...new Set([...older.items.keys(), ...newer.items.keys()])].sort();
@@ -150,27 +171,33 @@ function listEvents(path: string, older: State, newer: State): readonly ItemEven
   const oldVersion = oldItem?.versions.at(-1);
   const updated = versions.find((version) => isSameVersion(version, oldVersion));
   const served = [...(wasThere ? [updated ?? oldVersion] : []), ...written];
-  const { isSetToExpire, isDestroyed } = versions.at(-1) ?? {};
-  const hasExpired = isSetToExpire && !isDestroyed;
 
   const events: ItemEvent[] = [];
   for (const [index, version] of served.entries()) {
     const next = served[index + 1];
     const startMs = Math.max(older.time.getTime(), version?.createdAt.getTime() ?? 0);
-    const add = (kind: ItemEvent['kind'], untilMs: number, time?: Date) =>
-      events.push({ kind, path, time, next, afterMs: Math.min(startMs, untilMs - 1), untilMs });
     // Without a recorded time, a secret was deleted as late as possible, so that the state before has its last
     // value.
     const latestEnd = next?.createdAt ?? newer.time;
     const { deletedAt } = version ?? {};
     const recordedEnd = deletedAt && deletedAt > older.time && deletedAt <= latestEnd ? deletedAt : undefined;
     const endMs = (recordedEnd ?? latestEnd).getTime();
+    const add = (kind: ItemEvent['kind'], untilMs: number, time?: Date) =>
+      events.push({
+        kind,
+        path,
+        time,
+        next,
+        afterMs: Math.min(startMs, untilMs - 1),
+        untilMs,
+        latestMs: endMs,
+      });
     if (next) {
       // If the numbers begin again, the secret was purged before this write.
       const wasPurged = version !== undefined && next.number <= version.number;
       if (wasPurged || (recordedEnd && !version?.isSetToExpire)) add('deleted', endMs, recordedEnd);
       else add('overwritten', endMs, next.createdAt);
-    } else if (!isThere && !hasExpired) add('deleted', endMs, recordedEnd);
+    } else if (!isThere && !hasExpired(newItem, newer.time)) add('deleted', endMs, recordedEnd);
     else if (isThere && written.length === 0 && hasOtherValue(oldItem!, newItem!))
       // Without a recorded time, assume that the secret was overwritten as early as possible, so that the state
       // before has its old value.
@@ -208,8 +235,7 @@ function toChange(wantedPath: string, events: readonly ItemEvent[], older: State
   const isNewEngine = older.engineUuid && newer.engineUuid && older.engineUuid !== newer.engineUuid;
   const cause = isNewEngine ? '; the engine was replaced' : '';
   const what = describeEvents(wantedPath, isRewritten ? 'overwritten' : events[0]!.kind, events, older);
-  const paths = new Set(events.map(({ path }) => path));
-  return { what: `${what}${cause}`, when, before: new Date(events[0]!.untilMs), paths };
+  return { what: `${what}${cause}`, when, before: new Date(events[0]!.untilMs), events };
 }
 
 function describeEvents(

@@ -13,8 +13,10 @@ import type { ChosenFolder, Difference, ItemPaths } from '../difference.ts';
 import * as kv from '../kv.ts';
 import { withNamespace } from '../live-cluster.ts';
 import { listItems } from './canary-paths.ts';
+import type { PathChange } from './changes.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
 import { explainNotFound, planFromSnapshot } from './last-value.ts';
+import { findLaterChanges, readChangesSince } from './later-changes.ts';
 import { planFromVault, readVersionsBelow } from './vault-versions.ts';
 import {
   describeVersion,
@@ -33,6 +35,8 @@ export interface ChosenState {
   readonly earlier: DecryptedSnapshot | undefined;
   /** Where the changes after `earlier` are recorded. It is undefined if they do not matter. */
   readonly later?: DecryptedSnapshot | 'Vault' | undefined;
+  /** If the operator has chosen the time from a list, these are its changes. */
+  readonly changes?: readonly PathChange[] | undefined;
 }
 
 interface ServedItem {
@@ -125,23 +129,44 @@ export async function planChosenState(
     if (source) refusal ??= await sources.findRefusal(recovery, live, source.snapshot, { path, gaps });
   if (refusal) return [{ path: targetPath, state: refusal, takenAt: earlier?.takenAt }];
 
-  const hasOnlySecrets = served.every(({ stored }) => !stored || stored.secret.kind === 'KV secret');
-  const folder = {
-    path,
-    state: before ?? earlier!.snapshot.name,
-    snapshot: earlier?.snapshot,
-    hasOnlySecrets,
-  };
   const differences: Difference[] = [];
   for (const [source, items] of bySource) {
     const compare = () =>
       source ? compareStored(context, request, source, items) : planUnstored(context, request, state, items);
     for (const difference of await recovery.progress.track('comparing with the cluster', compare))
-      differences.push(
-        isFolder ? protectNewerValue(context, request, folder, { ...difference, folder }) : difference,
-      );
+      differences.push(difference);
   }
-  return differences.sort((a, b) => (a.path < b.path ? -1 : 1));
+  if (!isFolder) return differences;
+
+  const folder = await describeFolder(context, state, request, served, differences);
+  return differences
+    .map((difference) => protectNewerValue(context, folder, { ...difference, folder }))
+    .sort((a, b) => (a.path < b.path ? -1 : 1));
+}
+
+async function describeFolder(
+  context: SearchContext,
+  { before, earlier, later, changes }: ChosenState,
+  { path, targetPath }: ItemPaths,
+  served: readonly ServedItem[],
+  differences: readonly Difference[],
+): Promise<ChosenFolder> {
+  // Without versions, any time stands for the last snapshot before it.
+  const hasExactTime = before && later && served.some(({ version }) => version);
+  const folder = {
+    path,
+    targetPath,
+    state: before ?? earlier!.snapshot.name,
+    description: hasExactTime
+      ? `state before ${formatTime(before)}`
+      : `snapshot from ${formatTime(earlier!.takenAt)}`,
+    snapshot: earlier?.snapshot,
+    hasOnlySecrets: served.every(({ stored }) => !stored || stored.secret.kind === 'KV secret'),
+  };
+  if (!context.recovery.confirm || !earlier || path !== targetPath) return folder;
+  const allChanges = changes ?? (await readChangesSince(context, earlier, path));
+  const since = await findLaterChanges(context, path, before ?? earlier.takenAt, allChanges, differences);
+  return { ...folder, since };
 }
 
 function describeAbsence({ before, earlier }: ChosenState): string {
@@ -151,12 +176,12 @@ function describeAbsence({ before, earlier }: ChosenState): string {
 async function compareStored(
   { live }: SearchContext,
   request: ItemPaths,
-  { takenAt }: DecryptedSnapshot,
+  { takenAt, snapshot }: DecryptedSnapshot,
   items: readonly ServedItem[],
 ): Promise<readonly Difference[]> {
   const secrets = new Map(items.map(({ fullPath, stored }) => [fullPath, stored!.secret]));
   const differences = await compareWithLive(request, { takenAt, secrets }, live);
-  return differences.map((difference) => ({ ...difference, takenAt }));
+  return differences.map((difference) => ({ ...difference, takenAt, source: snapshot }));
 }
 
 /** Plans the versions that are in neither snapshot. If Vault lacks one, too, an older version needs a choice. */
@@ -203,15 +228,14 @@ async function planUnstored(
 /** Holds back the write of an item in a folder if it would replace a value, or hide a newer version. */
 function protectNewerValue(
   { recovery }: SearchContext,
-  request: ItemPaths,
   folder: ChosenFolder,
   difference: Difference,
 ): Difference {
   const { path, state, version, liveVersion, write, caveats = [] } = difference;
-  const sourcePath = `${request.path}${path.slice(request.targetPath.length)}`;
+  const sourcePath = `${folder.path}${path.slice(folder.targetPath.length)}`;
   const formatCommand = () => recovery.formatCommand(folder.state, sourcePath);
   if (state === 'expired') return { ...difference, caveats: caveats.map(({ code: _, ...note }) => note) };
-  const held = { ...difference, write: undefined, heldBack: { write, isCovered: true } };
+  const held = { ...difference, write: undefined, heldBack: { write } };
   if (state === 'changed' || difference.alternativePath) return write ? { ...held, caveats: [] } : held;
 
   const isNewer = path !== sourcePath || !version || wasWrittenBefore(version, liveVersion);

@@ -2,9 +2,10 @@ import * as v from 'valibot';
 import { writeAuditLog } from '../../../base/host-log.ts';
 import { formatBytes, formatCount } from '../../../base/units.ts';
 import { getParsed } from '../../../core/vault/kv-access.ts';
-import { ignoreCodes } from '../../../errors.ts';
+import { ignoreCodes, ignoreFailure } from '../../../errors.ts';
 import type { Candidate } from '../../../selection/candidates.ts';
 import { fetchCandidate, type Snapshot } from '../../../selection/read-snapshot.ts';
+import { readTimelineSince } from '../../../selection/read-timeline.ts';
 import type { TimelineWalk } from '../../../selection/timeline-walk.ts';
 import type { MountHistory } from '../../barrier/mount-table.ts';
 import { SecretReader } from '../../barrier/secret-reader.ts';
@@ -34,6 +35,9 @@ export interface SearchContext {
   readonly sources: SourceCheck;
   readonly history: HistoryReader;
 }
+
+/** Limits how much is read only to show more changes. */
+export const READ_AHEAD = { snapshots: 24, bytes: 200_000_000 };
 
 const MountUuids = v.nullish(v.record(v.string(), v.object({ uuid: v.optional(v.string()) })), {});
 /** Vault shows every token the mounts in which it has some permission. */
@@ -104,20 +108,51 @@ export class HistoryReader implements MountHistory {
 
   /** Reads the first intact snapshot from this time on, if there is any. */
   async readNext(time: Date): Promise<DecryptedSnapshot | undefined> {
-    const { host, progress } = this.#recovery;
-    const next = await this.#walk.readNext(this.#recovery, time, (candidate) => {
-      writeAuditLog(`reads ${this.#wanted.paths.join(', ')} from ${candidate.name}`, host);
-      return progress.track(`reading ${candidate.name}`, (onProgress) =>
-        this.#readWhole(candidate, (bytes) => onProgress(bytes, candidate.size)),
-      );
-    });
+    const next = await this.#walk.readNext(this.#recovery, time, (candidate) => this.#readSingle(candidate));
     return next && { ...next, secrets: await this.#collect(next.reader) };
+  }
+
+  /**
+   * Yields the snapshots after this one, latest first, and then this one. They only show what has changed, so this
+   * skips the rest once a snapshot is unreadable or `READ_AHEAD` is reached.
+   */
+  async *readBackTo(last: DecryptedSnapshot): AsyncGenerator<DecryptedSnapshot> {
+    const { print, signal } = this.#recovery;
+    const timeline =
+      last.snapshot.destination &&
+      (await ignoreFailure(readTimelineSince(this.#recovery, last.takenAt), signal));
+    const entries = timeline?.entries.filter(({ takenAt }) => takenAt > last.takenAt) ?? [];
+    const read = async (candidate: Candidate) => {
+      const contents = await this.#readSingle(candidate);
+      return { ...contents, secrets: await this.#collect(contents.reader) };
+    };
+    let readCount = 0;
+    let bytes = 0;
+    for (const { candidates } of entries.slice(0, READ_AHEAD.snapshots)) {
+      if (bytes >= READ_AHEAD.bytes) break;
+      const contents = candidates[0] && (await ignoreFailure(read(candidates[0]), signal));
+      if (!contents) break;
+      readCount += 1;
+      bytes += contents.snapshot.summary.meta.stateBytes;
+      yield contents;
+    }
+    if (!timeline || readCount < entries.length)
+      print('not all later snapshots were read, so the plan might not show every change since then');
+    yield last;
   }
 
   /** Returns the UUID of the engine with this path in a snapshot, or without one, in Vault. */
   findEngineUuid(fullPath: string, contents?: DecryptedSnapshot): string | undefined {
     const uuids = contents ? [...contents.reader.mounts.keys()] : [...this.laterPaths.keys()];
     return uuids.find((uuid) => fullPath.startsWith(this.laterPaths.get(uuid)!));
+  }
+
+  #readSingle(candidate: Candidate) {
+    const { host, progress } = this.#recovery;
+    writeAuditLog(`reads ${this.#wanted.paths.join(', ')} from ${candidate.name}`, host);
+    return progress.track(`reading ${candidate.name}`, (onProgress) =>
+      this.#readWhole(candidate, (bytes) => onProgress(bytes, candidate.size)),
+    );
   }
 
   async #readWhole(candidate: Candidate, onBytes: (bytes: number) => void) {

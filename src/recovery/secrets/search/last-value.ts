@@ -55,7 +55,7 @@ export async function planFromSnapshot(
   const { path } = request;
   const fullPath = withNamespace(live, path);
   const [compared] = await compareWithLive(request, source, live);
-  const difference = { ...compared!, takenAt: source.takenAt };
+  const difference = { ...compared!, takenAt: source.takenAt, source: source.snapshot };
   if (!difference.write) return difference;
 
   const gaps = [...describeLostVersion(fullPath, difference.version, wanted), ...otherGaps(difference)];

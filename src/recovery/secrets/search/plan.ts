@@ -3,16 +3,17 @@
 // - A time or a snapshot names one state: `chosen-state.ts`.
 // - Without one, a lost item gets its last value: `last-value.ts`. So does a disabled engine: `disabled-engine.ts`.
 // - For a folder or an item that Vault still serves, the operator chooses a time from a list: `changes.ts`.
-//   `split-by-time.ts` forms its entries, and `change-list.ts` reads it page by page.
+//   `split-by-time.ts` forms its entries, and `change-list.ts` reads it page by page. In a folder, they then
+//   choose the secrets, with the facts from `later-changes.ts`.
 //
 // This file decides which of these applies to each path, and asks Vault first: `vault-versions.ts`. `search.ts`
 // then reads the snapshots with `history-reader.ts`, and `source-check.ts` decides whether they can be used.
 // `versions.ts` compares versions, `canary-paths.ts` names the daemon's own secrets, and `list-versions.ts` is
 // for `recover --versions`.
 
-import { toShellWord } from '../../../base/text/shell-word.ts';
-import { formatTime } from '../../../base/units.ts';
-import { advise, bareCommand, cli, ignoreFailure, SnapshotError } from '../../../errors.ts';
+import { formatCount, formatTime } from '../../../base/units.ts';
+import { advise, bareCommand, ignoreFailure } from '../../../errors.ts';
+import { listNames } from '../../../monitoring/problems/problem.ts';
 import type { SnapshotSelector } from '../../../selection/candidates.ts';
 import { withLatestIntact } from '../../../selection/choose.ts';
 import { OtherNodes } from '../../../selection/other-nodes.ts';
@@ -23,10 +24,10 @@ import type { Recovery } from '../../recovery.ts';
 import { forgottenSlashError } from '../check-request.ts';
 import type { Caveat, Difference, RecoveryRequest } from '../difference.ts';
 import * as kv from '../kv.ts';
-import { existsForOperator, type LiveCluster, withNamespace } from '../live-cluster.ts';
+import { existsForOperator, type LiveCluster } from '../live-cluster.ts';
+import { adviseUndeletingExpired } from '../write/undelete.ts';
 import { ChangeList } from './change-list.ts';
 import { listVersionChanges, type PathChange } from './changes.ts';
-import type { SearchContext } from './history-reader.ts';
 import { explainNotFound } from './last-value.ts';
 import { openSearch, searchSnapshots } from './search.ts';
 import type { SourceCheck } from './source-check.ts';
@@ -188,10 +189,12 @@ async function planChoice(
   let choice: PathChange | 'older';
   try {
     const changes = isNew ? await list.findNext() : list.shown;
+    if (isNew && changes.length > 0 && list.expired.length > 0)
+      recovery.print(`${path}: ${describeExpiries(list)}, which the list does not show`);
     if (changes.length === 0 || !chooseChange) {
       await list.close();
       if (changes.length > 0) return [describeChoices(recovery, request, changes)];
-      if (list.pathExists) return [await describeNoChange(list.context, request, snapshot)];
+      if (list.pathExists) return [await describeNoChange(list, request, snapshot)];
       return [await explainNotFound(list.context, targetPath)];
     }
     choice = isNew ? 'older' : await chooseChange(path, list.shown, list.mightHaveOlder);
@@ -211,42 +214,17 @@ async function planChoice(
 
 /** Plans the time before a change from the list, just as if the operator had passed it with `--before`. */
 async function planChange(
-  { recovery, live }: Planner,
+  { recovery, live, lists }: Planner,
   sources: SourceCheck,
   request: RecoveryRequest,
   change: PathChange,
 ) {
   const { before } = change;
   const walk = await startWalk(recovery, { ...sources.walk.request, before }, [request.path]);
-  const wanted = { items: [request], engines: [], before };
-  const differences = await withLatestIntact(recovery, walk, (snapshot) =>
+  const wanted = { items: [request], engines: [], before, changes: lists.get(request.path)?.found };
+  return await withLatestIntact(recovery, walk, (snapshot) =>
     searchSnapshots(recovery, live, snapshot, wanted, sources.withWalk(walk)),
   );
-  return differences.some(({ folder }) => folder)
-    ? coverChange(live, request, change, differences)
-    : differences;
-}
-
-/** Limits the replacements in a folder to the items that a change names, and makes sure that none is left out. */
-function coverChange(
-  live: LiveCluster,
-  { path, targetPath }: RecoveryRequest,
-  change: PathChange,
-  differences: readonly Difference[],
-): readonly Difference[] {
-  const names = new Set([...change.paths].map((named) => named.slice(withNamespace(live, path).length)));
-  const covered: Difference[] = [];
-  for (const difference of differences) {
-    const { heldBack } = difference;
-    const isCovered = names.delete(difference.path.slice(targetPath.length));
-    covered.push(heldBack ? { ...difference, heldBack: { ...heldBack, isCovered } } : difference);
-  }
-  for (const name of names) {
-    const advice = advise`to list its versions, run ${cli(`recover ${toShellWord(`${path}${name}`)} --versions`)}`;
-    const state = new SnapshotError('refused', `not found at ${formatTime(change.before)}`, { advice });
-    covered.push({ path: `${targetPath}${name}`, state });
-  }
-  return covered;
 }
 
 function describeChoices(
@@ -265,12 +243,17 @@ function describeChoices(
   return { path: targetPath, state: 'needs a choice', caveats: [...choices, older] };
 }
 
+function describeExpiries({ expired }: ChangeList): string {
+  return `${formatCount(expired.length, 'secret')} expired (${listNames(expired.toSorted())})`;
+}
+
 async function describeNoChange(
-  { recovery, sources }: SearchContext,
+  list: ChangeList,
   { path, targetPath }: RecoveryRequest,
   latest: Snapshot,
 ): Promise<Difference> {
-  const fact = 'nothing was deleted or overwritten, compared with these snapshots';
+  const { recovery, live, sources } = list.context;
+  const fact = 'no value was deleted or overwritten, compared with these snapshots';
   if (path !== targetPath) {
     const fix = advise`to copy it from the latest snapshot, run:
       ${bareCommand(recovery.formatCommand(latest.name, path))}`;
@@ -289,5 +272,18 @@ async function describeNoChange(
         fix: gap.error.parts.advice,
       }
     : { subject: path, message: fact, fix: 'to see what they have, add --versions' };
-  return { path, state: 'same', caveats: [caveat] };
+  const store = await kv.requireEngine(live, path);
+  if (store.kind !== 'versioned') return { path, state: 'same', caveats: [caveat] };
+
+  const fix = 'to compare and recover it, add --snapshot with one from before its change';
+  const caveats = [caveat, { subject: path, message: 'metadata was not compared', fix }];
+  const [name] = list.expired.toSorted();
+  if (name === undefined) return { path, state: 'same', caveats };
+  const { version } = await kv.readLive(store, `${path}${name}`);
+  const advice = adviseUndeletingExpired(live, store, `${path}${name}`, version);
+  return {
+    path,
+    state: 'expired',
+    caveats: [{ subject: path, message: describeExpiries(list), fix: advice }, ...caveats],
+  };
 }

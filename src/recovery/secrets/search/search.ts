@@ -22,11 +22,10 @@ import { explainNotFound, findLastValue, planFromSnapshot } from './last-value.t
 import type { SourceCheck } from './source-check.ts';
 import { readVersionsOfSecret } from './vault-versions.ts';
 
-interface Wanted {
+interface Wanted extends Pick<ChosenState, 'before' | 'changes'> {
   /** Without a time or a named snapshot, these must be single items that are lost. */
   readonly items: readonly RecoveryRequest[];
   readonly engines: readonly string[];
-  readonly before?: Date | undefined;
 }
 
 /** Finds the items and engines, starting with this snapshot. Writes nothing. */
@@ -44,7 +43,7 @@ export async function searchSnapshots(
   const differences: Difference[] = [];
   for (const request of wanted.items) {
     const found = state
-      ? (await planChosenState(context, state, request)).map((item) =>
+      ? (await planChosenState(context, { ...state, changes: wanted.changes }, request)).map((item) =>
           suggestAlternative(recovery, state, request, item),
         )
       : [await planLostItem(context, snapshots, request)];

@@ -2,6 +2,11 @@
 // possible: if a secret is deleted, and another one is then created and deleted, no time has both. This file does
 // no I/O.
 
+import { MINUTE_MS } from '../../../base/units.ts';
+
+/** A longer pause begins a new entry, so that a rotation shortly before an accident is not undone with it. */
+const MAX_PAUSE_MS = MINUTE_MS;
+
 /** Any time after `afterMs`, up to and including `untilMs`, has the value that an event has removed. */
 export interface UndoWindow {
   readonly afterMs: number;
@@ -9,11 +14,22 @@ export interface UndoWindow {
 }
 
 /**
- * Splits events into as few runs as possible, each of which is undone by the `untilMs` of its first event. No
- * window may be empty.
+ * Splits events into runs, latest first, each of which is undone by the `untilMs` of its first event. No window may
+ * be empty.
  */
-export function splitByTime<Event extends UndoWindow>(unsorted: readonly Event[]): readonly Event[][] {
-  const events = unsorted.toSorted((a, b) => a.untilMs - b.untilMs);
+export function splitByTime<Event extends UndoWindow>(events: readonly Event[]): readonly Event[][] {
+  const bursts: Event[][] = [];
+  let previousMs = Number.NEGATIVE_INFINITY;
+  for (const event of events.toSorted((a, b) => a.untilMs - b.untilMs)) {
+    if (event.untilMs - previousMs > MAX_PAUSE_MS) bursts.push([]);
+    bursts.at(-1)!.push(event);
+    previousMs = event.untilMs;
+  }
+  return bursts.toReversed().flatMap(splitBurst);
+}
+
+/** Splits sorted events into as few runs as possible. */
+function splitBurst<Event extends UndoWindow>(events: readonly Event[]): readonly Event[][] {
   const runs: Event[][] = [];
   let end = events.length;
   for (const latestStart of listLatestStarts(events).toReversed()) {

@@ -16,9 +16,9 @@ export function answerFromFlags({
   return overwrite ? 'replace' : 'keep';
 }
 
-/** Returns the items that the question about replacing values has to name. */
-export function listReplaceable(differences: readonly Difference[]): readonly Difference[] {
-  return differences.filter(({ heldBack }) => heldBack?.write && heldBack.isCovered);
+/** An item that the operator leaves on purpose does not make the command fail, even if it is not recoverable. */
+export function leaveItem({ heldBack: _, ...difference }: Difference): Difference {
+  return { ...difference, write: undefined, caveats: [], isLeft: true };
 }
 
 export function applyAnswer(difference: Difference, answer: OverwriteAnswer): Difference {
@@ -30,12 +30,11 @@ export function applyAnswer(difference: Difference, answer: OverwriteAnswer): Di
       message: 'has another value',
       fix: 'to replace it, leave out --no-overwrite',
     };
-    return { ...difference, write: undefined, caveats: [caveat] };
+    return { ...leaveItem(difference), caveats: [caveat] };
   }
   if (!heldBack) return difference;
   // Declining only settles a value that Vault serves. A deleted secret is still missing.
-  if (!heldBack.isCovered || (answer === 'keep' && state === 'changed'))
-    return { ...difference, hasOnlyWarnings: true };
+  if (answer === 'keep' && state === 'changed') return { ...difference, hasOnlyWarnings: true };
   if (answer !== 'replace' || !heldBack.write) return difference;
   return { ...difference, write: heldBack.write, refusal: undefined };
 }

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { toShellWord } from '../../../base/text/shell-word.ts';
-import { advise, bareCommand, SnapshotError } from '../../../errors.ts';
+import { type Advice, advise, bareCommand, SnapshotError } from '../../../errors.ts';
 import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { Difference } from '../difference.ts';
 import * as kv from '../kv.ts';
@@ -17,12 +17,11 @@ export async function planUndelete(
   current: kv.LiveValue,
 ): Promise<Difference> {
   const item = { path, version, liveVersion: current.versions.at(-1) };
-  if (version.isSetToExpire)
-    return {
-      ...item,
-      state: 'expired',
-      caveats: [{ ...describeExpired(live, store, path, version.deletedAt!), code: 'refused' }],
-    };
+  if (version.isSetToExpire) {
+    const fix = adviseUndeletingExpired(live, store, path, version.number);
+    const caveat = describeExpired(live, store, path, version.deletedAt!);
+    return { ...item, state: 'expired', caveats: [{ ...caveat, fix, code: 'refused' }] };
+  }
 
   const state = current.value ? 'changed' : current.isDestroyed ? 'destroyed' : 'deleted';
   const obstacle = await findObstacle(live, store, path, current);
@@ -41,6 +40,16 @@ export async function planUndelete(
     await readBack(path, isServed, live.server.signal);
   };
   return { ...item, state, write };
+}
+
+export function adviseUndeletingExpired(
+  live: LiveCluster,
+  store: kv.SecretsEngine,
+  path: string,
+  versionNumber: number,
+): Advice {
+  return advise`if you still need an expired secret, check delete_version_after, which starts again, and undelete
+    it: ${bareCommand(formatUndeleteCommand(live, store, path, versionNumber))}`;
 }
 
 /** Undeletes a version, unless the secret has changed since `expected` was read. */

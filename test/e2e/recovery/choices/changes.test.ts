@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
+import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 import { createEngineFixture, printedCommands } from './engine-fixture.ts';
 
@@ -34,10 +35,10 @@ describe('a folder', () => {
   ] as const)('gets back what the chosen change has removed, with one round of keys: %s', async (way) => {
     const { mount, served, recoverInTerminal } = await loseTwoSecrets(way);
 
-    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['1', 'y']);
+    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['1', 'all']);
 
     expect(await served('former', 'db', 'api'), stderr).toEqual([undefined, 'db', 'api']);
-    expect([code, questions]).toEqual([0, ['key', 'change', 'write']]);
+    expect([code, questions]).toEqual([0, ['key', 'change', 'secrets']]);
     expect(stderr).toMatch(/^ +1 +2 secrets deleted \(api, db\)\n.* \d\d:\d\d:\d\dZ$/m);
   });
 
@@ -49,10 +50,9 @@ describe('a folder', () => {
       if (number % 4 === 0) await host.take();
     }
 
-    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['o', '12', 'y']);
+    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['o', '12', 'all']);
 
-    expect([code, questions], stderr).toEqual([0, ['key', 'change', 'change', 'replace']]);
-    expect(stderr).toContain('\nReplace this value? [y/N]');
+    expect([code, questions], stderr).toEqual([0, ['key', 'change', 'change', 'secrets']]);
     expect(stderr).toMatch(/\[1-10, o for older ones, .*\[1-12, q to quit\]/s);
     expect(await served('db')).toEqual(['value 0']);
   });
@@ -60,33 +60,10 @@ describe('a folder', () => {
   it('returns to the list after a declined plan, without asking for the keys again', async () => {
     const { mount, served, recoverInTerminal } = await loseTwoSecrets();
 
-    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['2', 'n', '1', 'y']);
+    const { code, questions, stderr } = await recoverInTerminal([`${mount}/`], ['2', 'n', '1', 'all']);
 
-    expect([code, questions], stderr).toEqual([0, ['key', 'change', 'write', 'change', 'write']]);
+    expect([code, questions], stderr).toEqual([0, ['key', 'change', 'secrets', 'change', 'secrets']]);
     expect(await served('former', 'db', 'api')).toEqual([undefined, 'db', 'api']);
-  });
-
-  it('gets the values of the chosen change back after one more question, and keeps a rotated one', async () => {
-    const { mount, host, put, purge, served, recoverInTerminal } = await createEngineFixture(node, 'kv');
-    for (const name of ['api', 'db', 'lost', 'rotated']) await put(name, 'old');
-    await host.take();
-    for (const name of ['api', 'db']) await put(name, 'wrong');
-    await host.take();
-    await put('rotated', 'new');
-    await purge('lost');
-
-    const output = await recoverInTerminal([`${mount}/`], ['3', 'y', 'y']);
-
-    expect([output.code, output.questions], output.stderr).toEqual([
-      0,
-      ['key', 'change', 'write', 'replace'],
-    ]);
-    expect(await served('api', 'db', 'lost', 'rotated')).toEqual(['old', 'old', 'old', 'new']);
-    expect(output.stderr).toContain(`${mount}/api, ${mount}/db\nAlso replace these 2 values? [y/N]`);
-    expect(output.stderr).toMatch(/The second is about replacing 2 values\.\n\nWrite 1 item to /);
-    expect(output.problems.at(-1)?.fix).toMatch(/^nothing, unless that change was a mistake, too\. /);
-    expect(output.stderr).toContain(`current state saved: ${host.destination}`);
-    expect(output.summary?.at(-1)).toBe('3 secrets recovered, 1 still differs from the chosen state');
   });
 
   it.each([
@@ -106,10 +83,10 @@ describe('a folder', () => {
   it('asks again after a typo, so that the keys are only typed once', async () => {
     const { mount, served, recoverInTerminal } = await loseTwoSecrets();
 
-    const { questions } = await recoverInTerminal([`${mount}/`], ['11', '0', 'x', '1', 'y']);
+    const { questions } = await recoverInTerminal([`${mount}/`], ['11', '0', 'x', '1', 'all']);
 
     expect([questions, await served('db')]).toEqual([
-      ['key', 'change', 'change', 'change', 'change', 'write'],
+      ['key', 'change', 'change', 'change', 'change', 'secrets'],
       ['db'],
     ]);
   });
@@ -137,7 +114,7 @@ describe('a folder', () => {
     const { mount, host, served, recoverInTerminal } = await loseTwoSecrets();
     for (let count = 0; count < 3; count++) await host.take();
 
-    await recoverInTerminal([`${mount}/`], ['1', 'y']);
+    await recoverInTerminal([`${mount}/`], ['1', 'all']);
 
     expect(await served('former', 'db', 'api')).toEqual([undefined, 'db', 'api']);
   });
@@ -149,8 +126,42 @@ describe('a folder', () => {
     await put('added', 'value');
     expect(await recover(`${mount}/`)).toMatchObject({
       code: 0,
-      problems: [{ message: expect.stringContaining('nothing was deleted or overwritten') }],
+      problems: [
+        { message: expect.stringContaining('no value was deleted or overwritten') },
+        { message: 'metadata was not compared' },
+      ],
     });
+  });
+
+  it('gets overwritten metadata back with the flag that the result names', async () => {
+    const { mount, host, send, put, recover, recoverInTerminal } = await createEngineFixture(node);
+    await put('db', 'value');
+    await node.write(`${mount}/metadata/db`, { max_versions: 5 });
+    const snapshot = await host.take();
+    await node.write(`${mount}/metadata/db`, { max_versions: 2 });
+
+    expect((await recover(`${mount}/`)).problems[1]?.fix).toContain('add --snapshot');
+    const { stderr } = await recoverInTerminal([`${mount}/`, '--snapshot', snapshot], ['all']);
+
+    expect(stderr).toMatch(/^1 +db +other metadata$/m);
+    expect((await send('GET', `${mount}/metadata/db`)).json.data).toMatchObject({ max_versions: 5 });
+  });
+
+  it('names its expired secrets, and the command that undeletes one', async () => {
+    const { mount, host, put, served, recover } = await createEngineFixture(node);
+    await node.write(`${mount}/config`, { delete_version_after: '1s' });
+    for (const name of ['api', 'db']) await put(name, 'value');
+    await host.take();
+    await node.until('the expiry', async () => (await served('db'))[0] === undefined);
+
+    const { rows, problems } = await recover(`${mount}/`);
+
+    const fix = expect.stringContaining(`kv undelete -mount=${mount} -versions=1 api`);
+    expect([rows[0], problems[0]]).toMatchObject([
+      { in_vault: 'expired' },
+      { message: '2 secrets expired (api, db)', fix },
+    ]);
+    expect((await recover(`${mount}/api`)).problems).toMatchObject([{ fix }]);
   });
 
   it('shows the secrets of an engine that was enabled again and refilled as overwritten', async () => {
@@ -191,9 +202,9 @@ describe('a folder', () => {
     await host.take();
     await purge('team/db');
 
-    const { questions } = await recoverInTerminal([`${mount}/team`], ['1', 'y']);
+    const { questions } = await recoverInTerminal([`${mount}/team`], ['1', 'all']);
 
-    expect([questions, await served('team/db')]).toEqual([['key', 'change', 'write'], ['value']]);
+    expect([questions, await served('team/db')]).toEqual([['key', 'change', 'secrets'], ['value']]);
   });
 });
 
@@ -275,6 +286,56 @@ describe('an overwritten secret', () => {
     const { questions } = await recoverInTerminal([`${mount}/db`], ['1', 'y']);
 
     expect([questions, await served('db')]).toEqual([['key', 'change', 'write'], ['second']]);
+  });
+});
+
+describe('a single value that Vault keeps no version of', () => {
+  async function overwrite() {
+    const fixture = await createEngineFixture(node, 'kv');
+    await fixture.put('db', 'old');
+    const args = [`${fixture.mount}/db`, '--snapshot', await fixture.host.take()];
+    await fixture.put('db', 'new');
+    return { ...fixture, args };
+  }
+
+  it.each([
+    'a snapshot',
+    'Vault',
+  ])('can be recovered after a value from %s has replaced it', async (source) => {
+    const { mount, args, served, recover } = await overwrite();
+    const other = await createEngineFixture(node);
+    for (const value of ['old', 'newer']) await other.put('db', value);
+    const time = /--before (\S+)/.exec(printedCommands(await recover(`${other.mount}/db`))[0]!)![1]!;
+
+    const fromVault = [`${other.mount}/db`, '--before', time, '--to', `${mount}/db`];
+    const { stderr } = await recover(...(source === 'Vault' ? fromVault : args));
+
+    expect(await served('db'), stderr).toEqual(['old']);
+    await recover(`${mount}/db`, '--snapshot', /current state saved: .*\/(.+)/.exec(stderr)![1]!);
+    expect(await served('db')).toEqual(['new']);
+  });
+
+  it.each([
+    { flags: ['--yes'], answers: [], code: 0, value: 'old' },
+    { flags: [], answers: ['y', 'y'], code: 0, value: 'old' },
+    { flags: [], answers: ['y', 'n'], code: 5, value: 'new' },
+  ])('gets a warning if the token cannot save it: %j', async ({ flags, answers, code, value }) => {
+    const { mount, host, args, served } = await overwrite();
+    const token = await createToken(node, {}, `path "${mount}/*" { capabilities = ["read", "update"] }`);
+    const words = [
+      'recover',
+      ...args,
+      ...flags,
+      '--config',
+      host.config,
+      '--keys',
+      join(host.directory, 'keys'),
+    ];
+
+    const output = await host.call(words, { VAULT_TOKEN: token }, async () => answers.shift() ?? '');
+
+    expect([output.code, await served('db')], output.stderr).toEqual([code, [value]]);
+    expect(output.stderr).toMatch(/db: the current value will be lost; .* --to /);
   });
 });
 

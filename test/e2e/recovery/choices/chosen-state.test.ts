@@ -71,7 +71,7 @@ describe.each(['--before', '--snapshot'])('a folder with %s', (flag) => {
     const output = await recover(...args, ...flags);
 
     expect([output.code, await served('api', 'db', 'mail')]).toEqual([code, ['new', 'new', 'old']]);
-    expect(output.summary?.at(-1)).toBe('1 secret recovered, 2 still differ from the chosen state');
+    expect(output.summary?.at(-1)).toMatch(/^1 secret recovered, 2 left, 0 failed /);
     expect(printedCommands(output)).toHaveLength(1);
     expect((await runPrinted(printedCommands(output)[0])).code).toBe(0);
     expect(await served('api', 'db')).toEqual(['old', 'old']);
@@ -81,9 +81,9 @@ describe.each(['--before', '--snapshot'])('a folder with %s', (flag) => {
     const { args, served, recover, recoverInTerminal } = await overwriteTwo();
 
     const planned = await recover(...args, '--dry-run');
-    const { code, questions } = await recoverInTerminal(args, ['y', 'n']);
+    const { code, questions } = await recoverInTerminal(args, ['mail']);
 
-    expect([planned.code, code, questions]).toEqual([0, 0, ['key', 'write', 'replace']]);
+    expect([planned.code, code, questions]).toEqual([0, 0, ['key', 'secrets']]);
     expect(await served('api', 'db', 'mail')).toEqual(['new', 'new', 'old']);
   });
 
@@ -135,8 +135,8 @@ it('names a folder that failed as a whole in the last line', async () => {
 
   const { summary } = await recover(`${mount}/a/`, `${mount}/b/`, '--snapshot', snapshot);
 
-  expect(summary?.at(-1)).toBe(
-    `not recovered: ${mount}/b/. Apart from that, 1 secret recovered, 0 still differ from the chosen state`,
+  expect(summary?.at(-1)).toContain(
+    `not recovered: ${mount}/b/. Apart from that, 1 secret recovered, 0 left, 0 failed`,
   );
 });
 

@@ -11,7 +11,7 @@ const QUESTIONS = {
   key: /Unseal or recovery key/,
   change: /which change\?/,
   write: /Write /,
-  replace: /(Also replace|Replace) th/,
+  secrets: /Recover which\?/,
   other: /^/,
 } as const;
 

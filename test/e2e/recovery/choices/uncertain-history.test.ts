@@ -82,7 +82,7 @@ it('asks again after a typo in the choice, without asking for the keys again', a
   await host.take();
   await purge('db');
 
-  const { questions } = await recoverInTerminal([`${mount}/`], ['11', '1', 'y']);
+  const { questions } = await recoverInTerminal([`${mount}/`], ['11', '1', 'all']);
 
-  expect([questions, await served('db')]).toEqual([['key', 'change', 'change', 'write'], ['right']]);
+  expect([questions, await served('db')]).toEqual([['key', 'change', 'change', 'secrets'], ['right']]);
 });

@@ -61,7 +61,7 @@ describe('recover', () => {
   /** Chooses the latest change of each path, and answers every other question with yes. */
   const recoverInTerminal = (fixture: RecoveryFixture, ...args: readonly string[]) =>
     fixture.call(['recover', '--json', '--config', fixture.config, ...args], {}, async (prompt) =>
-      prompt.includes('which change?') ? '1' : 'y',
+      prompt.includes('which change?') ? '1' : prompt.includes('Recover which?') ? 'all' : 'y',
     );
   const outcomesOf = ({ rows }: RecoveryOutput) =>
     rows.map(({ path, in_vault, result }) => [path, in_vault, result]);

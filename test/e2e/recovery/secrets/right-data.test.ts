@@ -245,7 +245,7 @@ describe('a folder', () => {
     await writeFile(join(host.destination, damaged), 'short');
     expect(await recover(`${mount}/`)).toMatchObject({
       code: 5,
-      problems: [{ message: expect.stringContaining(damaged) }],
+      problems: [{ message: expect.stringContaining(damaged) }, { message: 'metadata was not compared' }],
     });
   });
 });

@@ -104,7 +104,7 @@ describe('a KV secret', () => {
     const { code, summary } = await recover(fixture, 'secret/brief/', '--snapshot', snapshot);
     expect([code, summary?.at(-1)]).toEqual([
       0,
-      '1 secret recovered, 1 expired, 0 still differ from the chosen state',
+      expect.stringMatching(/^1 secret recovered, 1 expired, 0 left, 0 failed /),
     ]);
     expect(await read('secret/metadata/brief?list=true')).toEqual({ keys: ['b'] });
   });

@@ -171,7 +171,13 @@ cd root
 mkdir -p -m 1777 tmp old proc
 # A new /proc is not permitted if parts of the host's are hidden, as in a systemd unit. The server can run
 # without /proc, but umount cannot. So in that case, the host's /proc is mounted until umount has run.
-mount -t proc -o ro,nosuid,nodev,noexec proc proc 2>/dev/null || { mount --rbind /proc proc; ours=/proc; }
+if ! mount -t proc -o ro,nosuid,nodev,noexec proc proc 2>/dev/null; then
+  # With libcap-ng 0.7.9, as on Ubuntu 22.04, setpriv reads its capabilities from /proc, so it gets a copy of them.
+  mkdir proc/$$
+  grep ^Cap /proc/self/status >proc/$$/status
+  mount --rbind /proc proc
+  ours=/proc
+fi
 printf '%s\\n' ${hostsLines.map(toShellWord).join(' ')} >etc/hosts
 pivot_root . old
 umount -l /old $ours

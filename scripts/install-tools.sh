@@ -21,6 +21,7 @@ need containerd containerd
 need debootstrap debootstrap
 need fish fish
 need ip iproute2
+need jq jq
 need lintian lintian
 need man 'groff-base man-db'
 need nft nftables
@@ -43,6 +44,7 @@ need zsh zsh
 [ -x /usr/sbin/sshd ] || missing="$missing openssh-server"
 [ -x /usr/sbin/vsftpd ] || missing="$missing vsftpd"
 [ -x /usr/sbin/slapd ] || missing="$missing slapd"
+ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
 [ -e /etc/ssl/certs/ca-certificates.crt ] || missing="$missing ca-certificates"
 /sbin/ldconfig -p | grep -q libatomic.so.1 || missing="$missing libatomic1"
 # Ceph needs this library. The tests only unpack Ceph itself, so that it adds no services to this host.

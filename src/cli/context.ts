@@ -43,6 +43,7 @@ export interface Flags {
   readonly out?: string;
   readonly peers?: string;
   readonly product?: string;
+  readonly raw?: boolean;
   readonly rehearse?: string;
   readonly reload?: boolean;
   readonly safetySnapshot?: boolean;

@@ -81,6 +81,9 @@ interface ServerNeeds {
   readonly extra: string;
 }
 
+/** The line in a server's configuration that enables `sys/raw`. */
+export const RAW_ENDPOINT_SETTING = 'raw_storage_endpoint = true';
+
 const KMS_ADVICE =
   'check that the "seal" stanza in "drill.seal_file" names the KMS key of the cluster, ' +
   'and that its credentials can decrypt with that key. If the key is lost, add --keys FILE with the emergency kit';

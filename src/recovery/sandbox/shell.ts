@@ -7,10 +7,12 @@ import { once } from 'node:events';
 import { statSync } from 'node:fs';
 import { mkdir, symlink, writeFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
-import { SnapshotError, throwIfAborted, tryOrUndefined } from '../../errors.ts';
+import type { Secret } from '../../base/secret.ts';
+import { SnapshotError, throwIfAborted, toExpectedError, tryOrUndefined } from '../../errors.ts';
 import type { Snapshot } from '../../selection/read-snapshot.ts';
 import type { Recovery } from '../recovery.ts';
-import { externalServerUrl, type OpenedSnapshot } from './sandbox.ts';
+import type { RecoveryServer } from '../recovery-server.ts';
+import { externalServerUrl, type OpenedSnapshot, RAW_ENDPOINT_SETTING } from './sandbox.ts';
 
 /**
  * These environment variables tell `vault` and `bao` which server to use. Each name exists with the prefixes
@@ -71,8 +73,11 @@ export async function runShell(
   recovery: Recovery,
   { takenAt }: Snapshot,
   { directory, binary, server, logIn }: OpenedSnapshot,
-  command: readonly string[],
+  { command, needsRaw }: { readonly command: readonly string[]; readonly needsRaw: boolean },
 ): Promise<number> {
+  const token = await logIn();
+  if (needsRaw) await checkRawAccess(recovery, server, token);
+
   const binDirectory = `${directory}/bin`;
   await installHelpers(binDirectory, binary);
 
@@ -81,7 +86,7 @@ export async function runShell(
   const env = {
     ...operatorEnv,
     VAULT_ADDR: server.address,
-    VAULT_TOKEN: (await logIn()).reveal(),
+    VAULT_TOKEN: token.reveal(),
     VAULT_CONFIG_PATH: `${binDirectory}/client.hcl`,
     PATH: `${binDirectory}:${operatorEnv.PATH}`,
     PS1: `\\[\\e[7m\\] Vault as of ${time} \\[\\e[0m\\] $ `,
@@ -99,6 +104,24 @@ export async function runShell(
   const [exitCode] = (await once(child, 'close')) as [number | null];
   throwIfAborted(server.signal);
   return exitCode ?? 1;
+}
+
+/**
+ * Throws if the server has no `sys/raw`, which can happen if the operator has started it. A token that cannot use
+ * `sys/raw` only gets a warning, because the operator can still log in with another one in the shell.
+ */
+async function checkRawAccess({ print }: Recovery, server: RecoveryServer, token: Secret): Promise<void> {
+  try {
+    await server.call({ path: 'sys/raw/core?list=true', token });
+  } catch (error) {
+    const { httpStatus } = toExpectedError(error, server.signal);
+    if (httpStatus === 404) {
+      const advice = `start a new, empty server with "${RAW_ENDPOINT_SETTING}", then run this again`;
+      throw server.makeError('refused', 'sys/raw is disabled', advice);
+    }
+    if (httpStatus !== 403) throw error;
+    print("--raw: the shell's token cannot list sys/raw, so log in there with one that can");
+  }
 }
 
 async function installHelpers(binDirectory: string, serverBinary: string | undefined): Promise<void> {

@@ -20,7 +20,7 @@ import {
   type MountInfo,
   readMount,
 } from '../../core/vault/kv-access.ts';
-import { advise, hasCode, ignoreCodes, SnapshotError } from '../../errors.ts';
+import { advise, cli, hasCode, ignoreCodes, SnapshotError } from '../../errors.ts';
 import type { SecretVersion } from '../barrier/kv-records.ts';
 
 /**
@@ -43,8 +43,8 @@ const POLICIES_MOUNT = 'sys/policies/acl/';
 /** Vault lists this policy, but does not store it, so no snapshot has it. */
 export const ROOT_POLICY = `${POLICIES_MOUNT}root`;
 
-export const SINGLE_ROLE_ADVICE = advise`to get back a role or another entry, copy it from a snapshot: see
-    ${guideLink('docs/recover-engines.md#recover-a-single-role')}`;
+export const COPY_ENTRY_ADVICE = advise`copy a role or another entry from ${cli('shell')}, with --raw
+    if it has a private key or a password: see ${guideLink('docs/recover-engines.md#copy-from-a-snapshot')}`;
 
 /** Only OpenBao has the version and the settings. */
 const PolicyResponse = v.object({
@@ -120,7 +120,7 @@ export async function requireEngine(access: KvAccess, path: string): Promise<Sec
   if (!engine && mount && !path.startsWith('sys/'))
     throw new SnapshotError('not_found', `its mount has the type ${mount.type}, not KV or transit`, {
       subject: path,
-      advice: SINGLE_ROLE_ADVICE,
+      advice: COPY_ENTRY_ADVICE,
     });
   if (!engine)
     throw new SnapshotError('not_found', 'not in a KV or transit engine that your token can use', {

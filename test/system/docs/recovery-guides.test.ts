@@ -72,6 +72,10 @@ it('recovers secrets, a folder, an engine and a role on a node where nothing is 
     isLoggedIn: true,
   });
   expect(await get('apps/copy')).toBe('good\n');
+  const listRaw = { '3h': `${before} -- vault list sys/raw/core` };
+  expect(
+    await follow(ENGINES, 'shell --raw', { fill: listRaw, prompts: KEY_PROMPTS, isLoggedIn: true }),
+  ).toMatch(/private keys.*key 1 of 3.*mounts/s);
 });
 
 it('prepares a host without the daemon, and drills there by hand and with the timer', async () => {

@@ -8,7 +8,8 @@ import {
   createRecoveryKeys,
   startSelfInitialized,
 } from '../../e2e/recovery/self-initialized/self-initialized.ts';
-import { clusterNameOf, secretOf } from '../../support/fixtures/recovery-fixture.ts';
+import { clusterNameOf, createRecoveryFixture, secretOf } from '../../support/fixtures/recovery-fixture.ts';
+import { createToken } from '../../support/servers/vault/vault-data.ts';
 
 it('drills with a static key from a file or a variable, also if it is the previous key', async () => {
   const { fixture, key, keyFile, sealFile } = await startSelfInitialized();
@@ -58,6 +59,18 @@ it('opens a shell with the configured credentials, and asks for no keys', async 
   expect(output.stderr).toContain('had no recovery keys');
   expect(output.stderr).not.toContain('Unseal or recovery key');
   expect(await readFile(file, 'utf8')).toBe('first');
+});
+
+it('opens a shell with --raw, and warns that the configured credentials cannot use it', async () => {
+  const { node, sealFile } = await startSelfInitialized();
+  const token = await createToken(node, { no_parent: true }, 'path "app/*" { capabilities = ["read"] }');
+  const drill = { server: node.settings.binary, seal_file: sealFile };
+  const fixture = await createRecoveryFixture(node, { token, recovery: {}, drill });
+  await fixture.take();
+  expect(await fixture.call(['shell', '--raw', '--config', fixture.config, '--', 'true'])).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining('token cannot list sys/raw'),
+  });
 });
 
 it('recovers a secret that was lost before the recovery keys were created', async () => {

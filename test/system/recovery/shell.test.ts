@@ -16,9 +16,10 @@ import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { BUNDLE_COMMAND } from '../../support/program/program.ts';
 import { Terminal } from '../../support/program/terminal.ts';
+import { ALLOW_GENERATE_ROOT, UNREACHABLE_ADDRESS } from '../../support/recovery/external-server.ts';
 import { TESTED_PROGRAM } from '../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../support/servers/vault/vault.ts';
-import { vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
+import { emptyVaultForTest, vaultForTest } from '../../support/servers/vault/vault-for-test.ts';
 import type { VaultNode } from '../../support/servers/vault/vault-node.ts';
 
 describe('shell', () => {
@@ -80,6 +81,46 @@ describe('shell', () => {
     expect(code, stderr).toBe(7);
     expect(await readFile(outputFile, 'utf8')).toBe('firstsecond');
     expect(await fixture.logged()).toMatch(/ada opens .*\.snap of 20.*Z for the command sh/);
+  });
+
+  it('refuses --raw if the server at a URL has no sys/raw', async () => {
+    const { address } = await emptyVaultForTest(ALLOW_GENERATE_ROOT);
+    const fixture = await createRecoveryFixture(node, {
+      drill: { server: address, probe: [UNREACHABLE_ADDRESS] },
+    });
+    await fixture.take();
+
+    const { code, stderr } = await fixture.call(['shell', '--raw', '--config', fixture.config, '--', 'true']);
+
+    expect(stderr).toContain(`${address}: needs "raw_storage_endpoint = true"`);
+    expect(stderr).toMatch(
+      /sys\/raw is disabled.*\nfix: start a new, empty server with "raw_storage_endpoint/,
+    );
+    expect(code).toBe(5);
+  });
+
+  it("drops the server's capabilities and hides the host's /proc if that is partly covered", async () => {
+    const fixture = await createRecoveryFixture(node);
+    await fixture.take();
+    // LXC covers this file, too. The kernel then refuses to mount a new /proc.
+    const coverProc = ['--mount', 'sh', '-ec', 'mount --bind /dev/null /proc/uptime; exec "$@"', 'sh'];
+    const inspect = `cd /proc/$(pgrep --newest -f '[s]erver -config=${fixture.state}')
+grep -E '^(CapPrm|CapBnd|NoNewPrivs)' status
+find root/proc ! -type d
+grep -o ^CapBnd root/proc/1/status`;
+    const shell = [...BUNDLE_COMMAND, 'shell', '--config', fixture.config, '--', 'sh', '-ec', inspect];
+    const env = { PATH: '/usr/bin:/bin', HOME: fixture.directory };
+
+    const { stdout } = await promisify(execFile)('unshare', [...coverProc, ...shell], { env });
+
+    expect(stdout.trim().split('\n')).toEqual([
+      'CapPrm:\t0000000000000002',
+      'CapBnd:\t0000000000000002',
+      'NoNewPrivs:\t1',
+      // With libcap-ng 0.7.9, setpriv fails unless this file has this line.
+      'root/proc/1/status',
+      'CapBnd',
+    ]);
   });
 
   it("asks for unseal keys and opens a shell whose prompt shows the snapshot's time", async () => {

@@ -16,7 +16,7 @@ import { writeAuditLog } from '../../../base/host-log.ts';
 import { type Advice, advise, cli, ignoreCodes, quotedCommand, SnapshotError } from '../../../errors.ts';
 import type { Recovery } from '../../recovery.ts';
 import type { Difference, RecoveryRequest } from '../difference.ts';
-import { SINGLE_ROLE_ADVICE } from '../kv.ts';
+import { COPY_ENTRY_ADVICE } from '../kv.ts';
 import { type LiveCluster, withNamespace } from '../live-cluster.ts';
 import { findNamespaceMismatch, refuseNamespacePrefix } from '../write/namespaces.ts';
 import { type Engine, formatDisableCommand, parseEnginePath, readEnabledMounts } from './engine.ts';
@@ -67,7 +67,7 @@ export async function mightBeDisabledEngine(
     // that the snapshots have, so the advice leads to a guide that compares their UUIDs first.
     const replaced = advise`If an earlier ${path} was disabled, see
       ${guideLink('docs/troubleshooting.md#a-new-engine-is-in-the-way')}`;
-    if (occupant === path) throw refuse('is in use', advise`${SINGLE_ROLE_ADVICE}. ${replaced}`);
+    if (occupant === path) throw refuse('is in use', advise`${COPY_ENTRY_ADVICE}. ${replaced}`);
     throw refuse(`is in use by ${occupant}`, advise`name each engine, such as ${occupant}. ${replaced}`);
   }
 

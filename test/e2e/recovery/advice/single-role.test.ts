@@ -14,7 +14,7 @@ import { emptyVaultForTest } from '../../../support/servers/vault/vault-for-test
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
 
 const ROLE = 'auth/approle/role/app';
-const ROLE_GUIDE = 'docs/recover-engines.md#recover-a-single-role';
+const COPY_GUIDE = 'docs/recover-engines.md#copy-from-a-snapshot';
 
 let node: VaultNode;
 
@@ -42,12 +42,14 @@ async function logIn(credentials: Fields) {
 }
 
 it.each([
-  ['auth/approle/', ROLE_GUIDE],
-  ['auth/approle', ROLE_GUIDE],
-  ['auth/approle/role/', ROLE_GUIDE],
-  [ROLE, ROLE_GUIDE],
-  ['pki/', ROLE_GUIDE],
-  ['pki/roles/web', ROLE_GUIDE],
+  ['auth/approle/', COPY_GUIDE],
+  ['auth/approle', COPY_GUIDE],
+  ['auth/approle/role/', COPY_GUIDE],
+  [ROLE, COPY_GUIDE],
+  ['pki/', COPY_GUIDE],
+  ['pki/roles/web', COPY_GUIDE],
+  ['pki/', '--raw'],
+  ['pki/root', '--raw'],
   ['team/', 'team/notes/'],
   ['team/notes', 'write team/notes/'],
   ['transit', 'write transit/keys/'],
@@ -81,9 +83,7 @@ it('lets an application log in again after the documented commands for its delet
 
   const page = await readFile(join(ROOT, 'docs/recover-engines.md'), 'utf8');
   const section = page.split(/^#+ /m).find((text) => text.startsWith('Recover a single role\n')) ?? '';
-  // The first block opens the shell.
-  const [, ...blocks] = blocksOf(section);
-  const commands = blocks.map((block) => block.commands);
+  const commands = blocksOf(section).map((block) => block.commands);
   await writeFile(join(directory, 'secret-id'), `${application.secret_id}\n`, { mode: 0o600 });
   const script = [`cd ${directory}`, 'exec > output 2>&1', ...commands].join('\n');
   const { code, stderr } = await fixture.call(['shell', '--config', config, '--', 'bash', '-ec', script]);

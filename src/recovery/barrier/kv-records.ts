@@ -9,6 +9,7 @@ import { unknownFormatError } from './barrier.ts';
 const METADATA = {
   name: 1,
   versions: 2,
+  currentVersion: 3,
   maxVersions: 7,
   casRequired: 8,
   deleteVersionAfter: 9,
@@ -16,7 +17,7 @@ const METADATA = {
   metadataCasRequired: 400,
 };
 /** The server sets these by itself: version counters, times, and who has made the last change. */
-const METADATA_BOOKKEEPING = [3, 4, 5, 6, 11, 401];
+const METADATA_BOOKKEEPING = [4, 5, 6, 11, 401];
 const VERSION_METADATA = { createdTime: 1, deletionTime: 2, destroyed: 3, createdBy: 4, deletedBy: 5 };
 const VERSION_VALUE = { json: 1 };
 const MAP_ENTRY = { key: 1, value: 2 };
@@ -50,6 +51,14 @@ export class KvMetadata {
   readVersions(): readonly SecretVersion[] {
     const versions = this.#message.children(METADATA.versions).map(toSecretVersion);
     return versions.sort((a, b) => a.number - b.number);
+  }
+
+  /** Returns the latest version, without decoding the others. */
+  readLatestVersion(): SecretVersion | undefined {
+    const entries = this.#message.children(METADATA.versions);
+    const number = this.#message.number(METADATA.currentVersion);
+    const latest = entries.find((entry) => entry.number(MAP_ENTRY.key) === number);
+    return latest && toSecretVersion(latest);
   }
 
   /**

@@ -30,7 +30,7 @@ type MountEntry = v.InferOutput<typeof MountEntrySchema>;
  * A record with mounts. Vault stores the whole table in one record, while OpenBao has one record for each
  * mount.
  */
-const MountRecordSchema = v.union([
+export const MountRecordSchema = v.union([
   v.pipe(
     v.object({ entries: v.nullable(v.array(MountEntrySchema)) }),
     v.transform(({ entries }) => entries ?? []),
@@ -83,6 +83,8 @@ export interface MountHistory {
 const TABLE_KEY = /^(?:namespaces\/([^/]+)\/)?core\/(?:local-)?(mounts|auth|namespaces|seal-config)(?:\/|$)/;
 /** This limit for all tables together is enough for 10,000 mounts. */
 const MAX_TABLE_BYTES = 16 * 1024 * 1024;
+
+export type MountLookup = Pick<MountTable, 'mounts' | 'findReadableNamespace'>;
 
 /**
  * Collects the mounts and namespaces of an archive. For each namespace, call `add` with its records, then

@@ -17,7 +17,7 @@ import { advise, cli, quotedCommand, SnapshotError } from '../../errors.ts';
 import { type Barrier, openBarrier, type SealedArchive, unknownFormatError } from './barrier.ts';
 import { replaceKms, type UnsealKeys } from './emergency-kit.ts';
 import { decodeKvValue, KvMetadata, type SecretVersion } from './kv-records.ts';
-import { type Mount, type MountHistory, MountTable } from './mount-table.ts';
+import { type Mount, type MountHistory, type MountLookup, MountTable } from './mount-table.ts';
 import { PolicyRecordSchema, readPolicySettings } from './policy-record.ts';
 import { findSealedNamespace, formatUnsealCommand } from './sealed-namespaces.ts';
 
@@ -59,7 +59,7 @@ export interface SecretReaderOptions {
    * If this is set, the reader only lists secrets: it calls this function for each wanted secret, and keeps
    * no values.
    */
-  readonly onName?: (path: string, fingerprint: string) => void;
+  readonly onName?: (path: string, fingerprint: string, latestVersion?: SecretVersion) => void;
   /**
    * The paths of the secrets engines and auth methods whose decrypted records are all collected in `records`.
    * A KV or transit engine is the exception: its records are read as secrets instead.
@@ -187,6 +187,11 @@ export class SecretReader {
    */
   get sealedNamespaces(): readonly string[] {
     return this.#table.sealedNamespaces;
+  }
+
+  /** The mounts and namespaces that are known so far. */
+  get table(): MountLookup {
+    return this.#table;
   }
 
   isComplete(): boolean {
@@ -366,7 +371,7 @@ export class SecretReader {
     const path = `${section.mountPath}${metadata.name}`;
     const { onName } = this.#options;
     if (!this.#isWanted(path)) this.#skipUnwantedFolder(section, metadata.name, key);
-    else if (onName) onName(path, fingerprintOf(plaintext));
+    else if (onName) onName(path, fingerprintOf(plaintext), metadata.readLatestVersion());
     else this.#addVersioned(section, path, metadata, fingerprintOf(plaintext));
   }
 

@@ -2,25 +2,40 @@
 // To detect a change, it compares *fingerprints*, which are short hashes of the items.
 
 import { getHeapStatistics } from 'node:v8';
+import type { Fields } from '../../base/fields.ts';
 import { writeAuditLog } from '../../base/host-log.ts';
+import { JsonObject, parseJson, tryParse } from '../../base/schema.ts';
 import { type OnRecord, readValue } from '../../core/snapshot/archive/archive-contents.ts';
 import { damagedArchiveError } from '../../core/snapshot/archive/damaged-archive-error.ts';
-import { SnapshotError } from '../../errors.ts';
+import { SnapshotError, tryOrUndefined } from '../../errors.ts';
 import { readRecords, type Snapshot } from '../../selection/read-snapshot.ts';
-import type { SealedArchive } from '../barrier/barrier.ts';
+import { type Barrier, openBarrier, type SealedArchive } from '../barrier/barrier.ts';
+import { replaceKms } from '../barrier/emergency-kit.ts';
+import type { SecretVersion } from '../barrier/kv-records.ts';
+import { type Mount, MountRecordSchema } from '../barrier/mount-table.ts';
 import { findSealedNamespace } from '../barrier/sealed-namespaces.ts';
 import { fingerprintOf, SecretReader } from '../barrier/secret-reader.ts';
 import type { Recovery } from '../recovery.ts';
 import { unlockSnapshot } from '../unlock.ts';
+import { type Area, findAreaPath, locateEntry, SKIPPED_FIELDS } from './other-entries.ts';
 import { openAuthentic } from './read-secrets.ts';
 
 export type SnapshotContents = Awaited<ReturnType<typeof readSnapshotContents>>;
 
 export interface Change {
   readonly path: string;
-  readonly change: 'added' | 'removed' | 'changed';
+  /** A `deleted` secret still has its metadata in KV version 2, but its latest version cannot be read. */
+  readonly change: 'added' | 'removed' | 'changed' | 'deleted';
   /** If `path` is a folder, this is the number of items in it that have this change. */
   readonly count?: number;
+}
+
+/** The numbers of storage entries that differ in one area, apart from those of named items. */
+export interface EntryChanges {
+  readonly path: string;
+  readonly added: number;
+  readonly changed: number;
+  readonly removed: number;
 }
 
 /**
@@ -33,6 +48,10 @@ const POLICY_KEY = /^(?:namespaces\/([^/]+)\/)?sys\/policy\/(.+)$/s;
  * captures the mount's folder, the mount's UUID and the rest.
  */
 const ROLE_KEY = /^(?:namespaces\/[^/]+\/)?((?:auth|logical)\/([^/]+)\/)((?:role|user|group)s?\/.+)$/s;
+const AUDIT_TABLE_KEY = /^core\/(?:local-)?audit(?:\/|$)/;
+
+/** These fields of a mount change when the server is upgraded. */
+const RUNNING_PLUGIN_FIELDS = ['running_plugin_version', 'running_sha256'];
 
 /**
  * Limits the memory for the names of policies and roles. This is enough for a million of them. The limit is needed
@@ -51,19 +70,19 @@ const ENTRY_OVERHEAD_BYTES = 150;
  * Reads the names and fingerprints (short hashes) of all items in a snapshot, and the number of records in
  * each engine.
  *
- * Without unseal keys, the result is limited: it has no secrets, and mounts appear by UUID instead of by
- * path. A policy then also counts as changed if the same text was saved again. A namespace with its own seal
- * has these limits even with the cluster's keys.
+ * Without unseal keys, the result is limited: it has no secrets and no other entries, and mounts appear by UUID
+ * instead of by path. A policy or role then also counts as changed if it was only saved again. A namespace with its
+ * own seal has these limits even with the cluster's keys.
  */
 export async function readSnapshotContents(recovery: Recovery, verified: Snapshot) {
   const { unseal } = recovery;
   const hasKeys = unseal.keys.length > 0;
-  const reader = createNameReader(recovery, verified.name);
+  const reader = createNameReader(recovery, verified);
   await readRecords(recovery, verified, reader);
   const snapshot = await unlockSnapshot(recovery, verified);
   if (hasKeys) openAuthentic(snapshot, unseal.keys);
-  const { items, roles, policies } = reader;
-  const { mounts, namespaces, sealedNamespaces } = reader.secrets;
+  const { items, deleted, roles, policies } = reader;
+  const { mounts, namespaces, sealedNamespaces, table } = reader.secrets;
 
   // A policy that was decrypted is already in `items`. Add the remaining policies with the fingerprint of
   // their encrypted record.
@@ -78,6 +97,14 @@ export async function readSnapshotContents(recovery: Recovery, verified: Snapsho
     const [, folder = '', uuid = '', role] = ROLE_KEY.exec(key)!;
     items.set(`${mounts.get(uuid) ?? folder}${role}`, fingerprint);
   }
+  for (const mount of table.mounts.values())
+    items.set(settingsPathOf(mount), fingerprintWithout(mount.entry, RUNNING_PLUGIN_FIELDS));
+
+  const entries = new Map<string, ReadonlyMap<string, string>>();
+  for (const { area, fingerprints } of reader.areas.values()) {
+    const path = findAreaPath(area, table);
+    if (path !== undefined) entries.set(path, fingerprints);
+  }
 
   // For KV, these counts include the old versions of secrets. Without unseal keys, an additional version is the
   // only sign that a secret has changed. Other engines are counted as in the alert about a mass deletion.
@@ -86,16 +113,34 @@ export async function readSnapshotContents(recovery: Recovery, verified: Snapsho
     const { type, count } = counter.describe();
     records.set(mounts.get(uuid) ?? `logical/${uuid}/`, type === 'other' ? count : counter.records);
   }
-  return { snapshot, items, records, namespaces: [...namespaces.values()], sealedNamespaces };
+  // For these engines, a different number of records is no news by itself. Issued certificates are the
+  // exception, because only their number shows that some were deleted.
+  const comparedMounts = [...table.mounts.values()]
+    .filter(({ type }) => type !== 'pki')
+    .map(({ path }) => path);
+  return {
+    snapshot,
+    hasKeys,
+    items,
+    deleted,
+    entries,
+    records,
+    comparedMounts,
+    namespaces: [...namespaces.values()],
+    sealedNamespaces,
+  };
 }
 
-function createNameReader({ unseal, host }: Recovery, snapshotName: string) {
+function createNameReader({ unseal, host }: Recovery, snapshot: Snapshot) {
   const hasKeys = unseal.keys.length > 0;
-  if (hasKeys) writeAuditLog(`reads the names of all secrets from ${snapshotName}`, host);
+  if (hasKeys) writeAuditLog(`reads the names of all secrets from ${snapshot.name}`, host);
 
   /** The fingerprints of the decrypted items, by path. */
   const items = new Map<string, string>();
-  // `roles` and `policies` have the fingerprints of encrypted records, by storage key.
+  const deleted = new Set<string>();
+  /** The fingerprints of the other entries in each area, by a hash of their name. */
+  const areas = new Map<string, { readonly area: Area; readonly fingerprints: Map<string, string> }>();
+  // `roles` and `policies` have the fingerprints of records, by storage key.
   const roles = new Map<string, string>();
   const policies = new Map<string, string>();
   const addPlain = limitNames(MAX_PLAIN_NAME_BYTES, () =>
@@ -109,25 +154,86 @@ function createNameReader({ unseal, host }: Recovery, snapshotName: string) {
   const secrets = new SecretReader({
     unseal,
     paths: [''],
-    onName: (path, fingerprint) => addDecrypted(items, path, fingerprint),
+    onName: (path, fingerprint, latestVersion) => {
+      addDecrypted(items, path, fingerprint);
+      if (latestVersion && isDeleted(latestVersion, snapshot.takenAt)) deleted.add(path);
+    },
   });
+
+  // Auth methods come before the keyring in the archive. Taking the keyring from the summary saves a second pass.
+  let barrier: Barrier | undefined;
+  const addOther = (key: string, record: Buffer) => {
+    const { area, name } = locateEntry(key, secrets.table) ?? {};
+    if (area === undefined || name === undefined) return;
+    const id = JSON.stringify(area);
+    // The area is copied, because a substring would keep its whole key in memory.
+    if (!areas.has(id)) addDecrypted(areas, id, { area: structuredClone(area), fingerprints: new Map() });
+    addDecrypted(
+      areas.get(id)!.fingerprints,
+      fingerprintOf(Buffer.from(name)),
+      fingerprintRecord(key, record, barrier),
+    );
+  };
   const onRecord: OnRecord = (key, record, archive) => {
-    if (hasKeys) secrets.onRecord(key, record, archive);
-    if (POLICY_KEY.test(key)) addPlain(policies, key, fingerprintOf(readValue(record)));
-    else if (ROLE_KEY.test(key)) addPlain(roles, key, fingerprintOf(readValue(record)));
+    if (hasKeys) {
+      barrier ??= openBarrier(replaceKms(snapshot.summary, unseal), unseal.keys);
+      secrets.onRecord(key, record, archive);
+    }
+    if (POLICY_KEY.test(key)) return addPlain(policies, key, fingerprintOf(readValue(record)));
+    if (ROLE_KEY.test(key)) return addPlain(roles, key, fingerprintRecord(key, record, barrier));
+    if (barrier === undefined) return;
+    const devices = readAuditDevices(key, record, barrier);
+    if (devices === undefined) return addOther(key, record);
+    for (const device of devices)
+      addDecrypted(
+        items,
+        `sys/audit/${device.path.slice(0, -1)}`,
+        fingerprintWithout(device, RUNNING_PLUGIN_FIELDS),
+      );
   };
   const finish = (archive: SealedArchive) => hasKeys && secrets.finish(archive);
-  return { items, roles, policies, secrets, onRecord, finish };
+  return { items, deleted, areas, roles, policies, secrets, onRecord, finish };
+}
+
+/** Only an expiry depends on the time. A deletion that is in the snapshot has happened, whatever the clocks say. */
+function isDeleted({ isDestroyed, isSetToExpire, deletedAt }: SecretVersion, takenAt: Date): boolean {
+  return isDestroyed || (deletedAt !== undefined && (!isSetToExpire || deletedAt <= takenAt));
+}
+
+/** Returns undefined unless the record is a table of audit devices in a known format. */
+function readAuditDevices(key: string, record: Buffer, barrier: Barrier) {
+  if (!AUDIT_TABLE_KEY.test(key)) return undefined;
+  return tryOrUndefined(() => barrier.openJson(key, readValue(record), MountRecordSchema));
+}
+
+/** A record that the keyring does not decrypt, such as the seal's configuration, is hashed as it is stored. */
+function fingerprintRecord(key: string, record: Buffer, barrier: Barrier | undefined): string {
+  const stored = readValue(record);
+  const plaintext = tryOrUndefined(() => barrier?.open(key, stored));
+  if (plaintext === undefined) return fingerprintOf(stored);
+  const skipped = SKIPPED_FIELDS.find(({ pattern }) => pattern.test(key));
+  const json = skipped && tryParse(JsonObject, parseJson(String(plaintext)));
+  return json ? fingerprintWithout(json, skipped.fields) : fingerprintOf(plaintext);
+}
+
+function fingerprintWithout(fields: Fields, omitted: readonly string[]): string {
+  const kept = Object.entries(fields).filter(([name]) => !omitted.includes(name));
+  return fingerprintOf(Buffer.from(JSON.stringify(kept)));
+}
+
+/** Returns the API path at which a mount is enabled and tuned, such as `sys/mounts/secret`. */
+function settingsPathOf({ namespace = '', prefix, entry }: Mount): string {
+  return `${namespace}sys/${prefix.includes('auth/') ? 'auth' : 'mounts'}/${entry.path.slice(0, -1)}`;
 }
 
 /** Returns a function that adds a name to a map, and throws once all its names need more than `maxBytes`. */
 function limitNames(maxBytes: number, makeError: () => SnapshotError) {
   let usedBytes = 0;
-  return (fingerprints: Map<string, string>, name: string, fingerprint: string) => {
+  return <Value>(map: Map<string, Value>, name: string, value: Value) => {
     // If the reader needs a second pass, it reports the same names again.
-    if (!fingerprints.has(name)) usedBytes += name.length + ENTRY_OVERHEAD_BYTES;
+    if (!map.has(name)) usedBytes += name.length + ENTRY_OVERHEAD_BYTES;
     if (usedBytes > maxBytes) throw makeError();
-    fingerprints.set(name, fingerprint);
+    map.set(name, value);
   };
 }
 
@@ -139,12 +245,37 @@ function lackOfMemoryError(): SnapshotError {
 
 export function compareItems(before: SnapshotContents, after: SnapshotContents): readonly Change[] {
   const changes: Change[] = [];
-  for (const [path, oldFingerprint] of before.items) {
-    const newFingerprint = after.items.get(path);
-    if (newFingerprint !== oldFingerprint)
-      changes.push({ path, change: newFingerprint === undefined ? 'removed' : 'changed' });
+  for (const [path, fingerprint] of after.items) {
+    const oldFingerprint = before.items.get(path);
+    if (after.deleted.has(path) && !before.deleted.has(path)) changes.push({ path, change: 'deleted' });
+    else if (fingerprint !== oldFingerprint)
+      changes.push({ path, change: oldFingerprint === undefined ? 'added' : 'changed' });
   }
-  for (const path of after.items.keys()) if (!before.items.has(path)) changes.push({ path, change: 'added' });
+  for (const path of before.items.keys())
+    if (!after.items.has(path)) changes.push({ path, change: 'removed' });
+  return sortComparable(changes, before, after);
+}
+
+export function compareEntries(before: SnapshotContents, after: SnapshotContents): readonly EntryChanges[] {
+  const changes: EntryChanges[] = [];
+  for (const path of new Set([...before.entries.keys(), ...after.entries.keys()])) {
+    const [oldEntries, newEntries] = [before.entries.get(path), after.entries.get(path)];
+    let [added, changed, removed] = [0, 0, 0];
+    for (const [name, fingerprint] of newEntries ?? []) {
+      if (!oldEntries?.has(name)) added += 1;
+      else if (oldEntries.get(name) !== fingerprint) changed += 1;
+    }
+    for (const name of oldEntries?.keys() ?? []) if (!newEntries?.has(name)) removed += 1;
+    if (added + changed + removed > 0) changes.push({ path, added, changed, removed });
+  }
+  return sortComparable(changes, before, after);
+}
+
+function sortComparable<Item extends { readonly path: string }>(
+  changes: readonly Item[],
+  before: SnapshotContents,
+  after: SnapshotContents,
+): readonly Item[] {
   const comparable = changes.filter(
     ({ path }) => !isOnlySealedIn(before, after, path) && !isOnlySealedIn(after, before, path),
   );

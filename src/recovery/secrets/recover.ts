@@ -17,7 +17,8 @@
 // - `compare-with-live.ts` compares items with the cluster. `transit-key.ts` helps it with transit keys, and
 //   `write/namespaces.ts` keeps each item in its namespace. `difference.ts` has the types of the request and the result.
 // - `engines/` recovers a whole disabled engine.
-// - `compare-snapshots.ts` compares two snapshots with each other, for the `diff` command.
+// - `compare-snapshots.ts` compares two snapshots with each other, for the `diff` command. `other-entries.ts`
+//   says which storage entries it counts.
 
 import { basename } from 'node:path';
 import { inParallel } from '../../base/async/parallel.ts';

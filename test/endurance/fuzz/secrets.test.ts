@@ -166,6 +166,6 @@ it('compares as many authentic secrets as fit into memory, and says so if they d
     );
     return stdout + stderr;
   };
-  expect(diffWith(200)).toContain('nothing has changed');
+  expect(diffWith(200)).toContain('no changes found');
   expect(diffWith(80)).toContain('not enough memory to compare this many secrets');
 });

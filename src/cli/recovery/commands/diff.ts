@@ -6,7 +6,9 @@ import { withTemporaryKit } from '../../../recovery/make-kit.ts';
 import type { Recovery } from '../../../recovery/recovery.ts';
 import {
   type Change,
+  compareEntries,
   compareItems,
+  type EntryChanges,
   groupByFolder,
   readSnapshotContents,
   type SnapshotContents,
@@ -18,7 +20,7 @@ import { withSnapshot } from '../../../selection/choose.ts';
 import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import type { WalkRequest } from '../../../selection/timeline-walk.ts';
 import { loadSingleCluster } from '../../clusters/clusters.ts';
-import type { CommandContext } from '../../context.ts';
+import { type CommandContext, printsToTerminal } from '../../context.ts';
 import { addMissingZone, parsePastTime } from '../../parse-past-time.ts';
 import type { Result, Row } from '../../result.ts';
 import { withRecovery } from '../recovery.ts';
@@ -28,6 +30,12 @@ import { withRecovery } from '../recovery.ts';
  */
 const MAX_ROWS_WITHOUT_SUMMARY = 40;
 const MAX_SUMMARY_LINES = 10;
+
+const NOT_COMPARED_WITH_KEYS =
+  'not compared: what always changes, such as tokens, leases, cubbyholes, issued certificates and the canary';
+const NOT_COMPARED_WITHOUT_KEYS =
+  'not compared without --keys: secrets, entities, identity groups, audit devices, mounts and their configuration. ' +
+  'Tokens and leases are never compared';
 
 /** Shows what changed between two snapshots. */
 export async function run(context: CommandContext): Promise<Result> {
@@ -41,8 +49,7 @@ export async function run(context: CommandContext): Promise<Result> {
       withTemporaryKit(withKeys, snapshot, (withKit) => readSnapshotContents(withKit, snapshot));
     const before = await read(oldSnapshot);
     const after = await read(newSnapshot);
-    const comparesWithLatest = context.args[1] === undefined;
-    return describeDiff(before, after, listCanaryPaths(loaded.values.canary), comparesWithLatest);
+    return describeDiff(before, after, listCanaryPaths(loaded.values.canary), context);
   };
   return await withRecovery(loaded, context, 'continue', (recovery) =>
     withSnapshot(recovery, oldRequest, (oldSnapshot) =>
@@ -63,24 +70,27 @@ async function loadConfigurationFor(context: CommandContext) {
   return await loadSingleCluster({ ...context, flags: { ...flags, snapshot } });
 }
 
-/**
- * Builds the result. `comparesWithLatest` says that the operator has named only one snapshot, so `after` is
- * the latest snapshot.
- */
 function describeDiff(
   before: SnapshotContents,
   after: SnapshotContents,
   ignoredPaths: readonly string[],
-  comparesWithLatest: boolean,
+  context: CommandContext,
 ): Result {
   const changes = compareItems(before, after).filter(({ path }) => !ignoredPaths.includes(path));
-  const rows = [...changes.map((change) => ({ ...change })), ...compareRecordCounts(before, after)];
+  const entries = compareEntries(before, after);
+  const records = compareRecordCounts(before, after, [...entries, ...changes]);
+  // A terminal has no room for five columns of numbers.
+  const counts = printsToTerminal(context)
+    ? [...entries.map(describeEntries), ...records.map(describeRecords)]
+    : [...entries.map(toEntryRow), ...records];
+  const rows = [...changes.map((change) => ({ ...change })), ...counts];
   const [from, to] = [before, after].map(
     ({ snapshot }) => `${snapshot.name} (${formatTime(snapshot.takenAt)})`,
   );
 
+  const comparesWithLatest = context.args[1] === undefined;
   if (comparesWithLatest && from === to && rows.length === 0) {
-    // The named snapshot is the latest, so it was compared with itself. Do not say "nothing has changed",
+    // The named snapshot is the latest, so it was compared with itself. Do not say "no changes found",
     // because the operator could take that as a statement about the running cluster.
     const advice = advise`To see what has changed since then, run ${cli('snapshot')} first`;
     return {
@@ -92,20 +102,50 @@ function describeDiff(
 
   const sealed = [...new Set([...before.sealedNamespaces, ...after.sealedNamespaces])].sort();
   const scope = sealed.length > 0 ? ` outside of ${sealed.join(', ')}` : '';
-  const summary = `${from} to ${to}${rows.length === 0 ? `: nothing has changed${scope}` : ''}`;
-  return { summary: [summary, ...countByFolder(changes)], rows, problems: sealed.map(describeUncompared) };
+  const summary = `${from} to ${to}${rows.length === 0 ? `: no changes found${scope}` : ''}`;
+  const notCompared = after.hasKeys ? NOT_COMPARED_WITH_KEYS : NOT_COMPARED_WITHOUT_KEYS;
+  return {
+    summary: [summary, notCompared, ...countByFolder(changes)],
+    rows,
+    problems: sealed.map(describeUncompared),
+  };
 }
 
-/** Returns a row for each engine whose number of records has changed. */
-function compareRecordCounts(before: SnapshotContents, after: SnapshotContents): readonly Row[] {
-  const rows: Row[] = [];
+type RecordCounts = Readonly<{ path: string; records_before: number; records_after: number }>;
+
+/**
+ * Returns a row for each engine whose number of records has changed. It leaves out an engine that was compared
+ * and has no changes, such as one that only has more versions of the canary.
+ */
+function compareRecordCounts(
+  before: SnapshotContents,
+  after: SnapshotContents,
+  changes: readonly { readonly path: string }[],
+): readonly RecordCounts[] {
+  const isUnchanged = (mount: string) =>
+    [before, after].every(({ comparedMounts }) => comparedMounts.includes(mount)) &&
+    !changes.some(({ path }) => path.startsWith(mount));
+  const rows: RecordCounts[] = [];
   for (const path of new Set([...before.records.keys(), ...after.records.keys()])) {
     const countBefore = before.records.get(path) ?? 0;
     const countAfter = after.records.get(path) ?? 0;
-    if (countBefore !== countAfter)
+    if (countBefore !== countAfter && !isUnchanged(path))
       rows.push({ path, records_before: countBefore, records_after: countAfter });
   }
   return rows;
+}
+
+function describeEntries({ path, ...counts }: EntryChanges): Row {
+  const parts = Object.entries(counts).flatMap(([change, count]) => (count > 0 ? `${count} ${change}` : []));
+  return { path, change: `other entries: ${parts.join(', ')}` };
+}
+
+function describeRecords({ path, records_before, records_after }: RecordCounts): Row {
+  return { path, change: `records: ${records_before} before, ${records_after} after` };
+}
+
+function toEntryRow({ path, added, changed, removed }: EntryChanges): Row {
+  return { path, entries_added: added, entries_changed: changed, entries_removed: removed };
 }
 
 /** Returns lines such as `secret/team/: 55 removed`. */
@@ -120,7 +160,7 @@ function describeUncompared(namespace: string): Note {
   const open = advise`run ${cli('shell --snapshot NAME')} for each snapshot`;
   return {
     subject: namespace,
-    message: 'secrets not compared: this namespace has its own seal',
+    message: 'secrets and settings not compared: this namespace has its own seal',
     fix: advise`to read them, ${open}, then ${quotedCommand(formatUnsealCommand(namespace))} there`,
   };
 }

@@ -156,7 +156,7 @@ describe('with a namespace that has its own seal', () => {
       'sys/policies/acl/new',
       'tenant/sys/policies/acl/new',
     ]);
-    const message = 'secrets not compared: this namespace has its own seal';
+    const message = 'secrets and settings not compared: this namespace has its own seal';
     expect(problems).toMatchObject([
       { subject: 'eu/bank/', message },
       { subject: 'tenant/', message },
@@ -165,6 +165,24 @@ describe('with a namespace that has its own seal', () => {
     expect(await followFix(host, problems[0]!.fix, { namespace: 'eu/bank/', snapshot, commands })).toContain(
       'new',
     );
+  });
+
+  it('diff counts other entries in nested namespaces, unless they have their own seal', async () => {
+    await node.write('eu/sys/namespaces/shop');
+    const namespaces = ['eu/', 'eu/shop/', 'eu/bank/'];
+    for (const namespace of namespaces) await node.write(`${namespace}sys/auth/cert`, { type: 'cert' });
+    const host = await prepareHost();
+    const first = await host.take();
+    for (const namespace of namespaces) {
+      await node.write(`${namespace}auth/cert/config`, { disable_binding: true });
+      await node.write(`${namespace}auth/token/create`, { policies: ['default'] });
+    }
+    await host.take();
+
+    expect((await call(host, 'diff', first)).rows).toMatchObject([
+      { path: 'eu/auth/cert/', entries_added: 1 },
+      { path: 'eu/shop/auth/cert/', entries_added: 1 },
+    ]);
   });
 
   it('diff does not say that nothing has changed if only a secret in it has', async () => {
@@ -178,7 +196,8 @@ describe('with a namespace that has its own seal', () => {
     const { summary } = await call(host, 'diff', first);
 
     expect(summary).toEqual([
-      expect.stringMatching(/: nothing has changed outside of eu\/bank\/, tenant\/$/),
+      expect.stringMatching(/: no changes found outside of eu\/bank\/, tenant\/$/),
+      expect.stringMatching(/^not compared: /),
     ]);
   });
 

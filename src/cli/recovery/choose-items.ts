@@ -3,6 +3,7 @@
 
 import type { Note } from '../../base/note.ts';
 import { formatCount, formatTime } from '../../base/units.ts';
+import { listNames } from '../../monitoring/problems/problem.ts';
 import type { Difference } from '../../recovery/secrets/difference.ts';
 import { isSameVersion } from '../../recovery/secrets/search/versions.ts';
 import type { CommandContext } from '../context.ts';
@@ -10,7 +11,7 @@ import { askOperator } from '../prompts.ts';
 import { printNotice, printPlan } from '../render/print.ts';
 import type { Result, Row } from '../result.ts';
 import { MAX_EMPTY_ANSWERS } from './choose-change.ts';
-import { describeStates, listFolders, nounFor } from './folder-result.ts';
+import { describeStates, listFolders, MAX_NEW_NAMES, nounFor } from './folder-result.ts';
 
 /** A row of the plan. In a single folder, `name` is the rest of the path. */
 interface NumberedItem {
@@ -95,17 +96,20 @@ function describePlan(
 ): Result {
   const folders = listFolders(sorted);
   const count = `${formatCount(sorted.length, nounFor(folders))} ${sorted.length === 1 ? 'differs' : 'differ'}`;
-  const lines = [`${count} from the ${describeStates(folders)}`, ...summary];
+  const scope = flags.overwrite === false ? ', apart from overwritten ones' : '';
+  const lines = [`${count} from the ${describeStates(folders)}${scope}`, ...summary];
   const created = folders
     .flatMap(({ since }) => since?.created ?? [])
     .map((path) => path.slice(prefix.length));
-  if (created.length > 0) lines.push(`created since then, and left alone: ${created.join(', ')}`);
+  if (created.length > 0)
+    lines.push(`created since then, and left alone: ${listNames(created, MAX_NEW_NAMES)}`);
 
   const notes = [...(sorted.some(isMarked) ? [MARK_NOTE] : []), ...problems];
+  const nextStep = flags.before || flags.snapshot ? 'run this again with an earlier state' : 'choose it';
   for (const { what, when } of folders.flatMap(({ since }) => since?.olderChange ?? []))
     notes.push({
       message: `the next older change: ${what}, ${when}`,
-      fix: `if it belongs to the accident, answer n, and choose ${flags.before ? 'an earlier time' : 'it'}`,
+      fix: `if it belongs to the accident, answer n, and ${nextStep}`,
     });
   return { summary: lines, rows: sorted.map((item, index) => toRow(item, index, prefix)), problems: notes };
 }
@@ -122,7 +126,7 @@ function toRow(difference: Difference, index: number, prefix: string): Row {
 }
 
 function describeDamage({ state, write, version, liveVersion }: Difference): string {
-  if (!write) return 'not recoverable';
+  if (!write) return 'see below';
   if (state !== 'changed') return String(state);
   return isSameVersion(version, liveVersion) ? 'other metadata' : 'overwritten';
 }

@@ -19,6 +19,9 @@ export interface PrintedCommand {
 /** The states of the items that have nothing to get back. */
 const SETTLED_STATES: readonly Difference['state'][] = ['same', 'newer', 'gone'];
 
+/** More names of new secrets would push the plan off the screen. */
+export const MAX_NEW_NAMES = 30;
+
 /** `recovered` has the paths that were written, or in a dry run, that would be. */
 export function addFolderResult(
   result: Result,
@@ -91,7 +94,7 @@ export function describeGoneAgain(folders: readonly ChosenFolder[]): readonly No
   return folders.flatMap(({ path, since }) => {
     const names = since?.goneAgain.map((itemPath) => itemPath.slice(path.length)) ?? [];
     if (names.length === 0) return [];
-    const message = `created after that time and deleted again, so not part of this recovery: ${names.join(', ')}`;
+    const message = `created after that time and deleted again, so not part of this recovery: ${listNames(names, MAX_NEW_NAMES)}`;
     return { subject: path, message, fix: `recover each one by its own path, such as ${path}${names[0]}` };
   });
 }

@@ -72,9 +72,9 @@ export function sentenceOf({ destination, message }: Pick<Problem, 'destination'
 export const MAX_LISTED_NAMES = 5;
 
 /** Joins names, and shortens a long list, as in `a, b, c, d, e and 995 more`. */
-export function listNames(names: readonly string[]): string {
-  const more = names.length > MAX_LISTED_NAMES ? ` and ${names.length - MAX_LISTED_NAMES} more` : '';
-  return `${names.slice(0, MAX_LISTED_NAMES).join(', ')}${more}`;
+export function listNames(names: readonly string[], limit = MAX_LISTED_NAMES): string {
+  const more = names.length > limit ? ` and ${names.length - limit} more` : '';
+  return `${names.slice(0, limit).join(', ')}${more}`;
 }
 
 /** Returns an ending such as `, and 2 more problems` for a sentence that only describes the first of several items. */

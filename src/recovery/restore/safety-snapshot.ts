@@ -38,6 +38,7 @@ export interface SafetySnapshot {
 }
 
 const STORE_RETRY_MS = 5 * MINUTE_MS;
+const OPTIONAL_STORE_RETRY_MS = 10_000;
 
 export interface SafetySnapshotRequest {
   /** The snapshot that the cluster is about to get data from. It is undefined for a version that Vault has. */
@@ -50,6 +51,11 @@ export interface SafetySnapshotRequest {
   readonly reason: 'before a restore' | 'on request';
   /** The names of the snapshots that the data comes from. Retention keeps them as long as the new one. */
   readonly sources: readonly string[];
+  /**
+   * Whether the command also continues without the snapshot. It is then only retried briefly, and never stored
+   * without a required signature, which would make the next recovery refuse.
+   */
+  readonly isOptional?: boolean;
   /** Asks a daemon on this host for a snapshot. Returns its name, or undefined if no daemon has taken one. */
   askDaemon(request: ManualSnapshot): Promise<string | undefined>;
 }
@@ -123,7 +129,7 @@ async function saveWithDaemon(
  */
 async function saveWithoutDaemon(
   { loaded, host, spools, destinations, print, progress }: Recovery,
-  { source, target, reason, sources }: SafetySnapshotRequest,
+  { source, target, reason, sources, isOptional }: SafetySnapshotRequest,
 ): Promise<SafetySnapshot> {
   const { token, cluster } = target;
   const { server, signal } = target.server;
@@ -134,6 +140,8 @@ async function saveWithoutDaemon(
   // If this host has no signing key, store the snapshot unsigned. It can still undo the change, because the
   // operator selects it by its name.
   const signatures = destination.signatures?.canSign ? destination.signatures : undefined;
+  if (isOptional && destination.signatures && !signatures)
+    throw new SnapshotError('refused', 'this host cannot sign a snapshot');
   const recipients = chooseRecipients(loaded, source);
   // The new snapshot must have at least the leader's current raft index. Without this check, a load balancer
   // could send the request to a standby, which might return an older state.
@@ -142,7 +150,7 @@ async function saveWithoutDaemon(
 
   const takenAt = host.clock.now();
   const name = nameSnapshot(takenAt);
-  const retries = retryFor(STORE_RETRY_MS, systemClock);
+  const retries = retryFor(isOptional ? OPTIONAL_STORE_RETRY_MS : STORE_RETRY_MS, systemClock);
   // Retention must not delete the snapshot while the change might still have to be undone.
   const keep = toKeepField(takenAt, keepForAWeek(sources));
   const run = {

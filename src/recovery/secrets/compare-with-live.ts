@@ -42,6 +42,7 @@ export async function compareWithLive(
   request: ItemPaths,
   { secrets, takenAt }: SnapshotSecrets,
   live: LiveCluster,
+  { comparesAllSettings = !request.path.endsWith('/') } = {},
 ): Promise<readonly Difference[]> {
   const { path, targetPath } = request;
   const store = await kv.requireEngine(live, targetPath);
@@ -49,7 +50,7 @@ export async function compareWithLive(
   const fullPath = withNamespace(live, path);
   let config: Promise<kv.EngineConfig> | undefined;
   const readConfig = () => (config ??= kv.readEngineConfig(store));
-  const comparison = { live, store, takenAt, isNamed: !path.endsWith('/'), readConfig };
+  const comparison = { live, store, takenAt, isNamed: !path.endsWith('/'), comparesAllSettings, readConfig };
   if (comparison.isNamed) return [await compareItem(request, secrets.get(fullPath), comparison)];
 
   const entries = [...secrets].filter(([name]) => name.startsWith(fullPath));
@@ -82,6 +83,8 @@ interface Comparison {
   readonly takenAt: Date;
   /** Whether the operator has named the item, and not only its folder. */
   readonly isNamed: boolean;
+  /** Whether to read the settings of a secret that had none, which takes another request. */
+  readonly comparesAllSettings: boolean;
   /** Asks Vault only once, and only if there is something to write. */
   readConfig(): Promise<kv.EngineConfig>;
 }
@@ -175,12 +178,12 @@ function toWantedItem(
   return { path, value, settings, expiresAt: findExpiry(secret, takenAt) };
 }
 
-/** In a folder, this only checks the secrets that had settings, because it takes another request. */
 async function hasOtherSettings(
   { path, settings }: WantedItem,
-  { store, isNamed }: Comparison,
+  { store, comparesAllSettings }: Comparison,
 ): Promise<boolean> {
-  if (store.kind !== 'versioned' || (!isNamed && Object.keys(settings).length === 0)) return false;
+  if (store.kind !== 'versioned' || (!comparesAllSettings && Object.keys(settings).length === 0))
+    return false;
   const current = await ignoreCodes(kv.readSettings(store, path), 'vault_denied');
   return current !== undefined && !kv.isSameValue(current, settings);
 }

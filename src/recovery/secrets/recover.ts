@@ -126,15 +126,15 @@ export async function saveAndWrite(
   ];
   const replaced = planned.filter(({ losesCurrentValue }) => losesCurrentValue);
   if (engines.length === 0 && !replaced.some(({ folder }) => folder)) {
-    await saveBeforeWrite(recovery, target, sources, askDaemon).catch((thrown: unknown) =>
-      warnOfUnsavedValues(recovery, replaced, thrown),
+    await saveBeforeWrite(recovery, sources, { target, askDaemon, isOptional: true }).catch(
+      (thrown: unknown) => warnOfUnsavedValues(recovery, replaced, thrown),
     );
     return { results: await writeAll(planned, recovery), summary: [] };
   }
 
   const release = await lockRecovery(recovery, target.server.address, target.cluster.cluster_id);
   try {
-    await saveBeforeWrite(recovery, target, sources, askDaemon).catch((thrown: unknown) =>
+    await saveBeforeWrite(recovery, sources, { target, askDaemon }).catch((thrown: unknown) =>
       confirmUnsaved(recovery, target, thrown),
     );
     const results = await writeAll(planned, recovery);
@@ -152,14 +152,13 @@ export async function saveAndWrite(
 
 async function saveBeforeWrite(
   recovery: Recovery,
-  target: SafetySnapshotRequest['target'],
   sources: readonly Snapshot[],
-  askDaemon: SafetySnapshotRequest['askDaemon'],
+  { askDaemon, ...request }: Pick<SafetySnapshotRequest, 'target' | 'askDaemon' | 'isOptional'>,
 ): Promise<void> {
   const hasStaticName = sources.some(({ destination }) => destination?.staticName !== undefined);
   await saveCurrentState(recovery, {
+    ...request,
     source: sources[0],
-    target,
     reason: 'on request',
     // Pin the source snapshots. Otherwise, adding a snapshot could make retention delete
     // the last snapshot that contains the engine.
@@ -180,7 +179,7 @@ async function warnOfUnsavedValues(
   replaced: readonly Difference[],
   thrown: unknown,
 ): Promise<void> {
-  const advice = 'to keep both values, add --to with an unused path';
+  const advice = 'to keep it, copy it first, or add --to with an unused path';
   const names = listNames(replaced.map(({ path }) => path));
   print(`cannot save the current state: ${toExpectedError(thrown, signal).message}`);
   print(`${names}: the current value will be lost; ${advice}`);

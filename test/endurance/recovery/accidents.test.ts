@@ -67,6 +67,11 @@ class PlayedSecret {
     return this.#versions.includes(value) || this.#valuesInSnapshots.has(value);
   }
 
+  /** Whether a snapshot or Vault's metadata shows that this value was written, even if it is destroyed. */
+  hasTrace(value: number): boolean {
+    return this.isRecoverable(value) || value > this.#writeCount - this.#versions.length;
+  }
+
   async #remove(action: Exclude<Action, 'write'>): Promise<void> {
     this.value = undefined;
     if (!this.#isVersioned || action === 'purge' || action === 'recreate') {
@@ -219,6 +224,6 @@ async function judgeSecret(cluster: RealCluster, secret: PlayedSecret, screen: s
 
   if (rotatedTo === undefined || rotatedTo === value) return;
   const isMarked = readPlan(screen).some((row) => row.name === name && row.isMarked);
-  if (secret.isRecoverable(rotatedTo)) expect(isMarked, context).toBe(true);
+  if (secret.hasTrace(rotatedTo)) expect(isMarked, context).toBe(true);
   count(isMarked ? 'damaged rotations that were marked' : 'damaged rotations that have left no trace');
 }

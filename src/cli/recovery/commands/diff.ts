@@ -34,7 +34,7 @@ const MAX_SUMMARY_LINES = 10;
 const NOT_COMPARED_WITH_KEYS =
   'not compared: what always changes, such as tokens, leases, cubbyholes, issued certificates and the canary';
 const NOT_COMPARED_WITHOUT_KEYS =
-  'not compared without --keys: secrets, entities, identity groups, audit devices, mounts and their configuration. ' +
+  'not compared without --keys: secrets, entities, identity groups, audit devices, mounts and all other settings. ' +
   'Tokens and leases are never compared';
 
 /** Shows what changed between two snapshots. */

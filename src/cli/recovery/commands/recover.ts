@@ -194,7 +194,7 @@ async function planAndWrite(
     const outcome = await confirmAndWrite(found, requests, planner, context);
     if (dialog?.endRound(outcome) === 'choose again') return undefined;
     if (outcome.result) return outcome.result;
-    throw new SnapshotError('refused', 'not confirmed', { advice: 'answer "y" to continue' });
+    throw new SnapshotError('refused', 'not confirmed', { advice: 'run this again, and accept the plan' });
   };
 
   let round = await askVault();
@@ -431,7 +431,8 @@ function describeWritten(plan: Plan, outcomes: Outcomes, flags: Flags): Result {
 
   const left = new Set(differences.filter(wasLeft).map(({ path }) => path));
   const failures = result.rows.filter((row) => row.result !== 'recovered' && !left.has(String(row.path)));
-  const summary = left.size > 0 ? [`left alone: ${listNames([...left])}`] : [];
+  const summary = [...new Set(toWrite.flatMap(explainTime))];
+  if (left.size > 0) summary.push(`left alone: ${listNames([...left])}`);
   return { ...result, summary, rows: failures.map(mergeFormerState) };
 }
 

@@ -1,5 +1,5 @@
 import { type SnapshotError, toExpectedError } from '../../../errors.ts';
-import { type PathChange, readChanges } from './changes.ts';
+import { type ExpiredSecret, type PathChange, readChanges } from './changes.ts';
 import { type DecryptedSnapshot, READ_AHEAD, type SearchContext } from './history-reader.ts';
 
 const PAGE_SIZE = 10;
@@ -12,7 +12,7 @@ export class ChangeList {
   readonly #steps: ReturnType<typeof readChanges>;
   readonly #changes: PathChange[];
   #shownCount: number;
-  #expired: readonly string[] | undefined;
+  #expired: readonly ExpiredSecret[] | undefined;
   #end: { readonly pathExists: boolean } | undefined;
   /** An error while reading ahead only matters if the operator asks for older changes. */
   #postponedError: SnapshotError | undefined;
@@ -34,8 +34,8 @@ export class ChangeList {
     return this.#changes;
   }
 
-  /** The names of the secrets that have expired in Vault. */
-  get expired(): readonly string[] {
+  /** The secrets that have expired in Vault. */
+  get expired(): readonly ExpiredSecret[] {
     return this.#expired ?? [];
   }
 

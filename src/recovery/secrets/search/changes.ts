@@ -50,8 +50,14 @@ interface Step {
   readonly changes: readonly PathChange[];
   /** The size of the snapshot. */
   readonly bytes: number;
-  /** The names of the secrets that have expired by the next state. An expiry does not count as a change. */
-  readonly expired: readonly string[];
+  /** The secrets that have expired by the next state. An expiry does not count as a change. */
+  readonly expired: readonly ExpiredSecret[];
+}
+
+export interface ExpiredSecret {
+  /** The path below the wanted folder. */
+  readonly name: string;
+  readonly versionNumber: number;
 }
 
 const NOTHING: State = { time: new Date(0), items: new Map() };
@@ -93,7 +99,7 @@ export async function* readChanges(
     yield {
       changes: compareStates(fullPath, older, newer),
       bytes: contents.snapshot.summary.meta.stateBytes,
-      expired: listExpired(newer).map((itemPath) => itemPath.slice(fullPath.length)),
+      expired: listExpired(fullPath, newer),
     };
     newer = older;
   }
@@ -136,8 +142,13 @@ async function readUnversionedItems(
   return items;
 }
 
-function listExpired({ time, items }: State): readonly string[] {
-  return [...items].filter(([, item]) => hasExpired(item, time)).map(([path]) => path);
+function listExpired(wantedPath: string, { time, items }: State): readonly ExpiredSecret[] {
+  return [...items]
+    .filter(([, item]) => hasExpired(item, time))
+    .map(([path, { versions }]) => ({
+      name: path.slice(wantedPath.length),
+      versionNumber: versions.at(-1)!.number,
+    }));
 }
 
 function hasExpired(item: Item | undefined, time: Date): boolean {

@@ -16,7 +16,7 @@ import { listItems } from './canary-paths.ts';
 import type { PathChange } from './changes.ts';
 import type { DecryptedSnapshot, SearchContext } from './history-reader.ts';
 import { explainNotFound, planFromSnapshot } from './last-value.ts';
-import { findLaterChanges, readChangesSince } from './later-changes.ts';
+import { findLaterChanges, readRecentChanges } from './later-changes.ts';
 import { planFromVault, readVersionsBelow } from './vault-versions.ts';
 import {
   describeVersion,
@@ -164,8 +164,9 @@ async function describeFolder(
     hasOnlySecrets: served.every(({ stored }) => !stored || stored.secret.kind === 'KV secret'),
   };
   if (!context.recovery.confirm || !earlier || path !== targetPath) return folder;
-  const allChanges = changes ?? (await readChangesSince(context, earlier, path));
-  const since = await findLaterChanges(context, path, before ?? earlier.takenAt, allChanges, differences);
+  const allChanges = changes ?? (await readRecentChanges(context, earlier, path));
+  const time = before ?? new Date(earlier.takenAt.getTime() + 1);
+  const since = await findLaterChanges(context, path, time, allChanges, differences);
   return { ...folder, since };
 }
 
@@ -174,13 +175,15 @@ function describeAbsence({ before, earlier }: ChosenState): string {
 }
 
 async function compareStored(
-  { live }: SearchContext,
+  { live, sources }: SearchContext,
   request: ItemPaths,
   { takenAt, snapshot }: DecryptedSnapshot,
   items: readonly ServedItem[],
 ): Promise<readonly Difference[]> {
   const secrets = new Map(items.map(({ fullPath, stored }) => [fullPath, stored!.secret]));
-  const differences = await compareWithLive(request, { takenAt, secrets }, live);
+  // Vault records no time for a change of metadata, so naming a snapshot is the way to undo one.
+  const options = sources.walk.request.snapshot ? { comparesAllSettings: true } : {};
+  const differences = await compareWithLive(request, { takenAt, secrets }, live, options);
   return differences.map((difference) => ({ ...difference, takenAt, source: snapshot }));
 }
 

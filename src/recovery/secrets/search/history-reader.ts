@@ -5,7 +5,8 @@ import { getParsed } from '../../../core/vault/kv-access.ts';
 import { ignoreCodes, ignoreFailure } from '../../../errors.ts';
 import type { Candidate } from '../../../selection/candidates.ts';
 import { fetchCandidate, type Snapshot } from '../../../selection/read-snapshot.ts';
-import { readTimelineSince } from '../../../selection/read-timeline.ts';
+import { readTimeline, readTimelineSince } from '../../../selection/read-timeline.ts';
+import type { TimelineEntry } from '../../../selection/timeline.ts';
 import type { TimelineWalk } from '../../../selection/timeline-walk.ts';
 import type { MountHistory } from '../../barrier/mount-table.ts';
 import { SecretReader } from '../../barrier/secret-reader.ts';
@@ -112,39 +113,43 @@ export class HistoryReader implements MountHistory {
     return next && { ...next, secrets: await this.#collect(next.reader) };
   }
 
-  /**
-   * Yields the snapshots after this one, latest first, and then this one. They only show what has changed, so this
-   * skips the rest once a snapshot is unreadable or `READ_AHEAD` is reached.
-   */
-  async *readBackTo(last: DecryptedSnapshot): AsyncGenerator<DecryptedSnapshot> {
-    const { print, signal } = this.#recovery;
-    const timeline =
-      last.snapshot.destination &&
-      (await ignoreFailure(readTimelineSince(this.#recovery, last.takenAt), signal));
-    const entries = timeline?.entries.filter(({ takenAt }) => takenAt > last.takenAt) ?? [];
-    const read = async (candidate: Candidate) => {
-      const contents = await this.#readSingle(candidate);
-      return { ...contents, secrets: await this.#collect(contents.reader) };
-    };
+  /** Yields the readable snapshots after `chosen` up to `READ_AHEAD`, then `chosen`, and then the one before it. */
+  async *readAround(chosen: DecryptedSnapshot): AsyncGenerator<DecryptedSnapshot> {
+    const recovery = this.#recovery;
+    const { takenAt: time, snapshot } = chosen;
+    // A file is often used because no destination is reachable.
+    const since = snapshot.destination && (await readTimelineSince(recovery, time));
+    const later = since?.entries.filter(({ takenAt }) => takenAt > time) ?? [];
     let readCount = 0;
     let bytes = 0;
-    for (const { candidates } of entries.slice(0, READ_AHEAD.snapshots)) {
-      if (bytes >= READ_AHEAD.bytes) break;
-      const contents = candidates[0] && (await ignoreFailure(read(candidates[0]), signal));
-      if (!contents) break;
+    for (const entry of later.slice(0, READ_AHEAD.snapshots)) {
+      const contents = bytes < READ_AHEAD.bytes && (await this.#tryToRead(entry));
+      if (!contents) continue;
       readCount += 1;
       bytes += contents.snapshot.summary.meta.stateBytes;
       yield contents;
     }
-    if (!timeline || readCount < entries.length)
-      print('not all later snapshots were read, so the plan might not show every change since then');
-    yield last;
+    if (!since || readCount < later.length)
+      recovery.print('not all later snapshots were read, so the plan might not show every change');
+    yield chosen;
+
+    const [entry] = since ? (await readTimeline(recovery, { before: time })).entries : [];
+    const previous = entry && (await this.#tryToRead(entry));
+    if (previous) yield previous;
   }
 
   /** Returns the UUID of the engine with this path in a snapshot, or without one, in Vault. */
   findEngineUuid(fullPath: string, contents?: DecryptedSnapshot): string | undefined {
     const uuids = contents ? [...contents.reader.mounts.keys()] : [...this.laterPaths.keys()];
     return uuids.find((uuid) => fullPath.startsWith(this.laterPaths.get(uuid)!));
+  }
+
+  async #tryToRead({ candidates }: TimelineEntry): Promise<DecryptedSnapshot | undefined> {
+    for (const candidate of candidates) {
+      const contents = await ignoreFailure(this.#readSingle(candidate), this.#recovery.signal);
+      if (contents) return { ...contents, secrets: await this.#collect(contents.reader) };
+    }
+    return undefined;
   }
 
   #readSingle(candidate: Candidate) {

@@ -11,15 +11,18 @@ import { type ItemEvent, type PathChange, readChanges } from './changes.ts';
 import { type DecryptedSnapshot, HistoryReader, type SearchContext } from './history-reader.ts';
 import { wasWrittenBefore } from './versions.ts';
 
-/** Reads the changes of a folder since a snapshot, latest first. This is for a state that a flag has named. */
-export async function readChangesSince(context: SearchContext, earlier: DecryptedSnapshot, path: string) {
+/**
+ * Reads the changes of a folder since the snapshot before `earlier`, latest first. This is for a state that a flag has
+ * named. The changes only inform the operator, so the recovery also continues without them.
+ */
+export async function readRecentChanges(context: SearchContext, earlier: DecryptedSnapshot, path: string) {
   const { recovery, live, sources } = context;
   const wanted = { paths: [withNamespace(live, path)], engines: [] };
   const history = await HistoryReader.open(recovery, live, sources.walk, wanted);
-  const steps = await Array.fromAsync(
-    readChanges({ ...context, history }, history.readBackTo(earlier), path),
-  );
-  return steps.flatMap(({ changes }) => changes);
+  const reading = readChanges({ ...context, history }, history.readAround(earlier), path);
+  const steps = await ignoreFailure(Array.fromAsync(reading), recovery.signal);
+  if (!steps) recovery.print(`${path}: cannot read its history, so the plan might not show every change`);
+  return steps?.flatMap(({ changes }) => changes) ?? [];
 }
 
 /** `changes` must come latest first, and `differences` must have every item that the folder had at `time`. */

@@ -244,7 +244,7 @@ function describeChoices(
 }
 
 function describeExpiries({ expired }: ChangeList): string {
-  return `${formatCount(expired.length, 'secret')} expired (${listNames(expired.toSorted())})`;
+  return `${formatCount(expired.length, 'secret')} expired (${listNames(expired.map(({ name }) => name))})`;
 }
 
 async function describeNoChange(
@@ -277,10 +277,9 @@ async function describeNoChange(
 
   const fix = 'to compare and recover it, add --snapshot with one from before its change';
   const caveats = [caveat, { subject: path, message: 'metadata was not compared', fix }];
-  const [name] = list.expired.toSorted();
-  if (name === undefined) return { path, state: 'same', caveats };
-  const { version } = await kv.readLive(store, `${path}${name}`);
-  const advice = adviseUndeletingExpired(live, store, `${path}${name}`, version);
+  const [first] = list.expired;
+  if (!first) return { path, state: 'same', caveats };
+  const advice = adviseUndeletingExpired(live, store, `${path}${first.name}`, first.versionNumber);
   return {
     path,
     state: 'expired',

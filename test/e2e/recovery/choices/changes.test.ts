@@ -1,8 +1,9 @@
 // Tests that `recover` without a time shows what has changed, and lets the operator choose.
 
-import { readFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { createKeyPair } from '../../../support/fixtures/signing-keys.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
 import { createToken } from '../../../support/servers/vault/vault-data.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -136,7 +137,6 @@ describe('a folder', () => {
   it('gets overwritten metadata back with the flag that the result names', async () => {
     const { mount, host, send, put, recover, recoverInTerminal } = await createEngineFixture(node);
     await put('db', 'value');
-    await node.write(`${mount}/metadata/db`, { max_versions: 5 });
     const snapshot = await host.take();
     await node.write(`${mount}/metadata/db`, { max_versions: 2 });
 
@@ -144,7 +144,7 @@ describe('a folder', () => {
     const { stderr } = await recoverInTerminal([`${mount}/`, '--snapshot', snapshot], ['all']);
 
     expect(stderr).toMatch(/^1 +db +other metadata$/m);
-    expect((await send('GET', `${mount}/metadata/db`)).json.data).toMatchObject({ max_versions: 5 });
+    expect((await send('GET', `${mount}/metadata/db`)).json.data).toMatchObject({ max_versions: 0 });
   });
 
   it('names its expired secrets, and the command that undeletes one', async () => {
@@ -336,6 +336,17 @@ describe('a single value that Vault keeps no version of', () => {
 
     expect([output.code, await served('db')], output.stderr).toEqual([code, [value]]);
     expect(output.stderr).toMatch(/db: the current value will be lost; .* --to /);
+  });
+
+  it('is not saved in an unsigned snapshot, which the next recovery would refuse', async () => {
+    const { host, args, served, recover } = await overwrite();
+    const public_key = createKeyPair().publicKey.export({ type: 'spki', format: 'der' }).toString('base64');
+    await writeFile(host.config, JSON.stringify({ base: join(host.directory, 'snapshot.json'), public_key }));
+
+    const { stderr } = await recover(...args);
+
+    expect(await served('db'), stderr).toEqual(['old']);
+    expect(stderr).toContain('cannot save the current state: this host cannot sign');
   });
 });
 

@@ -137,6 +137,18 @@ it('names the next older change', async () => {
   expect(stderr.match(/next older change: .*\)/g)).toEqual(['next older change: 1 secret overwritten (api)']);
 });
 
+it('names the last change before a named snapshot', async () => {
+  const { mount, host, purge, recoverInTerminal } = await overwriteTwo();
+  await purge('db');
+  const snapshot = await host.take();
+  await purge('api');
+
+  const { stderr } = await recoverInTerminal([`${mount}/`, '--snapshot', snapshot], ['n']);
+
+  expect(stderr).toContain('next older change: 1 secret deleted (db)');
+  expect(stderr).not.toContain('deleted again');
+});
+
 it('says so if it cannot read a later snapshot, and still recovers', async () => {
   const { host, args, served, recoverInTerminal } = await overwriteTwo();
   await writeFile(join(host.destination, await host.take()), 'short');
@@ -158,7 +170,7 @@ it.each([
 
   const output = await recoverInTerminal([`${mount}/`, '--before', time], [answer]);
 
-  expect(planOf(output.stderr)).toEqual(['1 api overwritten TIME', '2 db not recoverable TIME']);
+  expect(planOf(output.stderr)).toEqual(['1 api overwritten TIME', '2 db see below TIME']);
   expect(output).toMatchObject(expected);
 });
 

@@ -104,7 +104,7 @@ export async function confirmNotReplayed(
 ): Promise<Snapshot> {
   const { name, trust, claim } = snapshot;
   if (trust === 'unsigned') {
-    context.print(`${name}: is not signed, so it might have been replaced`);
+    context.print(`${name}: has no valid signature, so it might have been replaced`);
     refuseOtherCluster(context, timeline, claim);
   }
   if (request.snapshot) return { ...snapshot, forgeryCheck: 'warn' };

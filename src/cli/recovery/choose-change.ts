@@ -78,6 +78,7 @@ export class ChangeDialog {
       const change = /^\d+$/.test(answer) ? changes[Number(answer) - 1] : undefined;
       if (change) return change;
       if (answer === '') emptyCount += 1;
+      printNotice('Answer with one number from the list.', this.#context.host);
     }
     this.#hasQuit = true;
     throw new SnapshotError('refused', 'no change was chosen', {

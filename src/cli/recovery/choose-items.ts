@@ -24,7 +24,7 @@ type Selection = { readonly paths: ReadonlySet<string> } | { readonly mistake: s
 const MARK = '*';
 const MARK_NOTE: Note = {
   message: `${MARK} means changed more than once since then, so one change might be a rotation`,
-  fix: 'to keep such a rotation, leave the secret out here, and then recover it by its own path',
+  fix: 'if so, leave the secret out. If it was damaged after the rotation, recover it by its own path afterwards',
 };
 
 /**

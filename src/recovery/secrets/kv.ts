@@ -20,7 +20,7 @@ import {
   type MountInfo,
   readMount,
 } from '../../core/vault/kv-access.ts';
-import { advise, cli, hasCode, ignoreCodes, SnapshotError } from '../../errors.ts';
+import { advise, hasCode, ignoreCodes, SnapshotError } from '../../errors.ts';
 import type { SecretVersion } from '../barrier/kv-records.ts';
 
 /**
@@ -43,8 +43,8 @@ const POLICIES_MOUNT = 'sys/policies/acl/';
 /** Vault lists this policy, but does not store it, so no snapshot has it. */
 export const ROOT_POLICY = `${POLICIES_MOUNT}root`;
 
-export const COPY_ENTRY_ADVICE = advise`copy a role or another entry from ${cli('shell')}, with --raw
-    if it has a private key or a password: see ${guideLink('docs/recover-engines.md#copy-from-a-snapshot')}`;
+export const COPY_ENTRY_ADVICE = advise`follow the guide to copy a role or another entry from a snapshot. A private key
+    or a password needs its shell with --raw: see ${guideLink('docs/recover-engines.md#copy-from-a-snapshot')}`;
 
 /** Only OpenBao has the version and the settings. */
 const PolicyResponse = v.object({

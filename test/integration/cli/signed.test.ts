@@ -131,7 +131,7 @@ it('warns of an unsigned snapshot, whether you give its name or its path', async
   await fixture.put(0);
   for (const snapshot of [nameHoursAgo(0), join(fixture.folderOf('local'), nameHoursAgo(0))]) {
     const { stderr } = await fixture.call(['bootstrap', '--dry-run', '--snapshot', snapshot]);
-    expect(stderr, snapshot).toContain('is not signed, so it might have been replaced');
+    expect(stderr, snapshot).toContain('has no valid signature, so it might have been replaced');
   }
 });
 

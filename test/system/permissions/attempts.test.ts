@@ -314,7 +314,9 @@ const ATTACKS_BY_THIEF: Readonly<Record<string, () => Promise<void>>> = {
     await copyTo(fixture, 4, LATEST);
     const args = ['bootstrap', '--dry-run', '--snapshot', nameHoursAgo(LATEST)];
     expect((await fixture.call(args)).stdout).toContain(' second ');
-    expect((await fixture.call([...args, '--destination', 'local'])).stderr).toContain('is not signed');
+    expect((await fixture.call([...args, '--destination', 'local'])).stderr).toContain(
+      'has no valid signature',
+    );
   },
 
   'a thief replaces a signed manifest after it was listed': async () => {

@@ -501,6 +501,8 @@ function parseRequests({
   flags: { to, before, snapshot, yes, confirm: clusterName },
 }: CommandContext): readonly RecoveryRequest[] {
   if (to !== undefined && args.length > 1) throw new SnapshotError('usage', '--to: use a single path');
+  if (before && args.some((word) => /^\d\d:[\d:]+Z$/.test(word)))
+    throw new SnapshotError('usage', '--before: put the date and the time in quotes');
   return args.map((word) => {
     const path = normalizePath(word);
     const names = [path, to ?? path].map((name) => name.replace(/^\/+|\/$/g, ''));
@@ -582,7 +584,9 @@ function explainTime({ asOf, takenAt, state, version, folder }: Difference): rea
   if (!asOf || isRecorded || state instanceof SnapshotError) return [];
   // A folder names that snapshot in its own lines.
   if (!version) return folder ? [] : [`using the state in the snapshot from ${formatTime(asOf)}`];
-  return [`purged or destroyed secrets: using the snapshot from ${formatTime(takenAt ?? asOf)}`];
+  return [
+    `purged or destroyed secrets: using the snapshot from ${formatTime(takenAt ?? asOf)}, so check whether they were rotated after that`,
+  ];
 }
 
 /** Returns the row of an item. `outcome` is undefined for an item that is not written. */

@@ -160,8 +160,10 @@ function hasExpired(item: Item | undefined, time: Date): boolean {
 function compareStates(wantedPath: string, older: State, newer: State): readonly PathChange[] {
   const paths = [...new Set([...older.items.keys(), ...newer.items.keys()])].sort();
   const events = paths.flatMap((path) => listEvents(path, older, newer));
+  // An event without a recorded time would hide the times of the others in its entry.
+  const byKind = Map.groupBy(events, ({ kind, time }) => (time ? kind : `${kind} at some time`));
   const groups = wantedPath.endsWith('/')
-    ? [...Map.groupBy(events, ({ kind }) => kind).values()].flatMap(splitByTime)
+    ? [...byKind.values()].flatMap(splitByTime)
     : events.map((event) => [event]);
   const changes = groups.map((group) => toChange(wantedPath, group, older, newer));
   return changes.sort((a, b) => b.before.getTime() - a.before.getTime());

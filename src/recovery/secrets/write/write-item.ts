@@ -58,11 +58,16 @@ export async function writeItem(
     return;
   }
 
-  const setsLifetime = expiresAt !== undefined || current.settings.delete_version_after !== undefined;
+  // If only the settings differ, a new version could push the old ones out under a wrong `max_versions`.
+  const writesValue =
+    !kv.isServedAlike(store, current.value, value) ||
+    !isSameExpiry(current.versions.at(-1)?.deletedAt, expiresAt);
+  const setsLifetime =
+    writesValue && (expiresAt !== undefined || current.settings.delete_version_after !== undefined);
   const writesSettings = setsLifetime || !kv.isSameValue(settings, current.settings);
   if (writesSettings) await requireMetadataAccess(live, store, path);
   if (setsLifetime) await writeWithLifetime(live, store, item, current);
-  else await kv.write(store, path, value, current);
+  else if (writesValue) await kv.write(store, path, value, current);
 
   const metadataError = writesSettings ? await writeMetadata(store, path, settings, signal) : undefined;
   const isServed = async () => {

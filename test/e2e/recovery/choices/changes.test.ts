@@ -43,6 +43,24 @@ describe('a folder', () => {
     expect(stderr).toMatch(/^ +1 +2 secrets deleted \(api, db\)\n.* \d\d:\d\d:\d\dZ$/m);
   });
 
+  it('shows the time of a deletion, even next to a purge that has none', async () => {
+    const { mount, host, put, purge, softDelete, recover } = await createEngineFixture(node);
+    for (const name of ['api', 'db']) await put(name, 'value');
+    await host.take();
+    await softDelete('db');
+    await purge('api');
+
+    expect((await recover(`${mount}/`)).problems[1]?.message).toMatch(/^1 secret deleted \(db\), at /);
+  });
+
+  it('explains a time that was pasted without quotes', async () => {
+    const { mount, recover } = await createEngineFixture(node);
+
+    const { code, problems } = await recover(`${mount}/`, '--before', '2020-01-02', '09:21:03Z');
+
+    expect([code, problems[0]?.message]).toEqual([2, '--before: put the date and the time in quotes']);
+  });
+
   it('shows ten changes at a time, and older ones without asking for the keys again', async () => {
     const { mount, host, put, served, recoverInTerminal } = await createEngineFixture(node);
     await node.write(`${mount}/config`, { max_versions: 20 });
@@ -134,17 +152,21 @@ describe('a folder', () => {
     });
   });
 
-  it('gets overwritten metadata back with the flag that the result names', async () => {
+  it('gets overwritten metadata back with the flag that the result names, and keeps all versions', async () => {
     const { mount, host, send, put, recover, recoverInTerminal } = await createEngineFixture(node);
-    await put('db', 'value');
+    for (const value of ['first', 'second']) await put('db', value);
     const snapshot = await host.take();
-    await node.write(`${mount}/metadata/db`, { max_versions: 2 });
+    await node.write(`${mount}/metadata/db`, { max_versions: 1 });
 
     expect((await recover(`${mount}/`)).problems[1]?.fix).toContain('add --snapshot');
     const { stderr } = await recoverInTerminal([`${mount}/`, '--snapshot', snapshot], ['all']);
 
     expect(stderr).toMatch(/^1 +db +other metadata$/m);
-    expect((await send('GET', `${mount}/metadata/db`)).json.data).toMatchObject({ max_versions: 0 });
+    expect((await send('GET', `${mount}/metadata/db`)).json.data).toMatchObject({
+      max_versions: 0,
+      current_version: 2,
+      versions: { 1: {}, 2: {} },
+    });
   });
 
   it('names its expired secrets, and the command that undeletes one', async () => {

@@ -194,7 +194,7 @@ async function planUnstored(
   { earlier }: ChosenState,
   items: readonly ServedItem[],
 ): Promise<readonly Difference[]> {
-  const { live } = context;
+  const { recovery, live } = context;
   const plan = async ({ fullPath, version, doubt }: ServedItem): Promise<Difference> => {
     const name = fullPath.slice(withNamespace(live, request.path).length);
     const item = { path: `${request.path}${name}`, targetPath: `${request.targetPath}${name}` };
@@ -207,7 +207,7 @@ async function planUnstored(
     const advice = advise`to list the other versions, run:
       ${bareCommand(`vault-snapshotd recover ${toShellWord(item.path)} --versions`)}`;
     const isInFolder = request.path.endsWith('/');
-    if (isInFolder && (await kv.read(await kv.requireEngine(live, path), path)))
+    if (isInFolder && !recovery.confirm && (await kv.read(await kv.requireEngine(live, path), path)))
       return {
         path,
         state: 'changed',

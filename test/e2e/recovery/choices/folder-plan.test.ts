@@ -160,17 +160,22 @@ it('says so if it cannot read a later snapshot, and still recovers', async () =>
 });
 
 it.each([
-  { answer: 'all', code: 5, counts: { recovered: 1, left: 0, failed: 1 } },
-  { answer: 'all but db', code: 0, counts: { recovered: 1, left: 1, failed: 0 } },
-])('only fails for a lost value if the operator wants it: %j', async ({ answer, ...expected }) => {
-  const { mount, put, destroy, recoverInTerminal } = await overwriteTwo();
+  { answers: ['y', 'all'], value: 'old', code: 0, counts: { recovered: 2, left: 0, failed: 0 } },
+  { answers: ['n', 'all'], value: 'newer', code: 5, counts: { recovered: 1, left: 0, failed: 1 } },
+  { answers: ['n', 'all but db'], value: 'newer', code: 0, counts: { recovered: 1, left: 1, failed: 0 } },
+])('first asks about an older value if the one from that time is lost: %j', async ({
+  answers,
+  value,
+  ...expected
+}) => {
+  const { mount, put, destroy, served, recoverInTerminal } = await overwriteTwo();
   const time = await readServerTime(node);
   for (const name of ['api', 'db']) await put(name, 'newer');
   await destroy('db', 2);
 
-  const output = await recoverInTerminal([`${mount}/`, '--before', time], [answer]);
+  const output = await recoverInTerminal([`${mount}/`, '--before', time], answers);
 
-  expect(planOf(output.stderr)).toEqual(['1 api overwritten TIME', '2 db see below TIME']);
+  expect(await served('api', 'db'), output.stderr).toEqual(['new', value]);
   expect(output).toMatchObject(expected);
 });
 

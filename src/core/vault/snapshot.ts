@@ -19,6 +19,8 @@ export interface SnapshotRequest {
  * Requests a snapshot, and resolves when Vault starts to send it. Each chunk is only valid until the next one
  * is requested. The connection closes when the iteration ends or the signal aborts. The request has no
  * namespace, because a snapshot always contains all namespaces.
+ *
+ * This closes `server` after the download, so pass a client of its own, from `withSingleConnection`.
  */
 export async function readSnapshot(
   server: Server,
@@ -30,11 +32,13 @@ export async function readSnapshot(
   const request = {
     path: SNAPSHOT_API_PATH,
     token,
-    headers: { 'Accept-Encoding': 'identity', Connection: 'close' },
+    headers: { 'Accept-Encoding': 'identity' },
   };
   const { headers, body } = await withTimeout(signal, FIRST_BYTE_TIMEOUT_MS, timeoutError, (timeoutSignal) =>
     server.transfer(request, timeoutSignal),
   );
+  // Vault is not asked to close the connection, because that can end `kubectl port-forward`.
+  body.once('close', () => server.close());
 
   const { 'content-type': contentType = '' } = headers;
   if (!/html|json/.test(contentType)) return readInLargeChunks(body, stallTimeoutMs, signal);

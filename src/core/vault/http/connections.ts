@@ -46,7 +46,7 @@ export class HttpConnections {
     // retried, because Vault might already have processed it. PUT counts as a write, because Vault treats it
     // like POST.
     const isWrite = request.method === 'POST' || request.method === 'PUT';
-    if (isWrite && !this.#isSingle) return await sendRequest(request, route, signal);
+    if (isWrite && !this.#isSingle) return await sendOnNewConnection(request, route, signal);
 
     const isFirstRequest = this.#agent === undefined;
     const outgoing = openRequest(request, this.#getAgent(request.url, route, secureContext));
@@ -63,7 +63,7 @@ export class HttpConnections {
       if (this.#isSingle || !outgoing.reusedSocket || !isReset) throw error;
       // The server has probably closed the idle connection before the request arrived, so retry on a new
       // connection.
-      return await sendRequest(request, route, signal);
+      return await sendOnNewConnection(request, route, signal);
     }
   }
 
@@ -86,6 +86,22 @@ export class HttpConnections {
   close(): void {
     this.#agent?.destroy();
   }
+}
+
+/**
+ * Sends a request over a connection that we close after the response. If Vault closed it first, our last TLS
+ * message could cause a reset, and a single reset ends `kubectl port-forward`.
+ */
+function sendOnNewConnection(
+  request: HttpRequest,
+  route: HttpRoute,
+  signal: AbortSignal,
+): Promise<HttpResponse> {
+  return sendRequest(
+    { ...request, headers: { ...request.headers, Connection: 'keep-alive' } },
+    route,
+    signal,
+  );
 }
 
 /**

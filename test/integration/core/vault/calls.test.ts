@@ -272,6 +272,18 @@ describe('a connection', () => {
     expect(requests).toEqual(['GET 1', 'PUT 2']);
   });
 
+  it('is closed by us after a POST, because a close by Vault can end "kubectl port-forward"', async () => {
+    const received = Promise.withResolvers<IncomingMessage>();
+    const { send } = await startRecordingServer((request, response) => {
+      received.resolve(request);
+      response.end('{}');
+    });
+    await send('POST');
+    const { headers, socket } = await received.promise;
+    expect(headers.connection).toBe('keep-alive');
+    await expect.poll(() => socket.readableEnded).toBe(true);
+  });
+
   it('does not retry a request on a new connection, even if the response is lost', async () => {
     const { requests, send } = await startRecordingServer((request) => void request.socket.resetAndDestroy());
     for (const method of ['GET', 'POST'] as const)

@@ -53,7 +53,7 @@ describe('openSnapshot', () => {
       // Send the archive in pieces of pseudo-random sizes.
       for (let offset = 0, size = 1; offset < ARCHIVE.length; offset += size, size = (size * 7919) % 100_003)
         socket.write(asChunk(ARCHIVE.subarray(offset, offset + size)));
-      socket.end('0\r\n\r\n');
+      socket.write('0\r\n\r\n');
     });
     const sizes: number[] = [];
     const chunks: Buffer[] = [];
@@ -73,7 +73,7 @@ describe('openSnapshot', () => {
     expect(server.requests[index]?.headers).toMatchObject({
       'x-vault-token': TOKEN,
       'accept-encoding': 'identity',
-      connection: 'close',
+      connection: 'keep-alive',
     });
     expect(server.requests[index - 1]?.path).toBe('sys/health');
   });

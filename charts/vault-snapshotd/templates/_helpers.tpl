@@ -189,7 +189,7 @@ spec:
     - name: drill
       emptyDir: { sizeLimit: {{ .persistence.size }} }
     - name: server
-      secret: { secretName: {{ include "snapshotd.name" $root }}, defaultMode: 0440, items: [{ key: server.hcl, path: server.hcl }] }
+      secret: { secretName: {{ include "snapshotd.name" $root }}, defaultMode: 0440, items: [{ key: {{ $isTask | ternary "recovery-server.hcl" "server.hcl" }}, path: server.hcl }] }
     {{- range $at, $path := .drill.auditDirs }}
     - name: audit-{{ $at }}
       emptyDir: {}

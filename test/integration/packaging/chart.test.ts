@@ -300,6 +300,17 @@ describe('the Helm chart', () => {
     });
   });
 
+  it("enables sys/raw in the server of a recovery, but not in the scheduled drill's", async () => {
+    const manifests = await render('drill');
+    const find = (wanted: string) => manifests.find(({ kind }) => kind === wanted);
+    const serverConfigOf = (kind: string) => {
+      const [, key = ''] = /"key":"([^"]+)","path":"server.hcl"/.exec(JSON.stringify(find(kind))) ?? [];
+      return find('Secret')?.stringData?.[key] ?? expect.fail(`the ${kind} mounts no server.hcl`);
+    };
+    expect(serverConfigOf('PodTemplate')).toContain('raw_storage_endpoint = true');
+    expect(serverConfigOf('CronJob')).toContain('raw_storage_endpoint = false');
+  });
+
   it("gives the drill's server its own variables and mounts", async () => {
     const drill = {
       extraEnvironmentVars: { AWS_REGION: 'eu-central-1' },

@@ -1,7 +1,7 @@
 // Tests `recover` on a cluster with auto-unseal. An emergency kit is a file that, together with the recovery
 // keys, opens a snapshot without the KMS.
 
-import { writeFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { startAutoUnsealed } from '../../../e2e/recovery/auto-unsealed.ts';
@@ -14,6 +14,8 @@ import {
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { Terminal } from '../../../support/program/terminal.ts';
+import { ALLOW_GENERATE_ROOT, UNREACHABLE_ADDRESS } from '../../../support/recovery/external-server.ts';
+import { emptyVaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 
 it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or an emergency kit', async () => {
   const {
@@ -102,4 +104,31 @@ it('recovers secrets and engines of a cluster with auto-unseal, with the KMS or 
   });
   const verified = await fixture.call(['verify', '--json', '--config', fixture.config, ...withKit]);
   expect(verified.rows[1]).toMatchObject({ origin: 'not checked (auto-unseal)' });
+});
+
+it('names the missing setting if a server at a URL has no sys/raw', async () => {
+  const { source, keys, sealFile, remove } = await startAutoUnsealed();
+  onTestFinished(remove);
+  const extraConfig = `${ALLOW_GENERATE_ROOT.extraConfig}\n${await readFile(sealFile, 'utf8')}`;
+  const server = await emptyVaultForTest({ ...ALLOW_GENERATE_ROOT, extraConfig });
+  const allow = [source.settings.port, source.settings.clusterPort].map((port) => `127.0.0.1:${port}`);
+  const drill = { server: server.address, probe: [UNREACHABLE_ADDRESS], allow };
+  const fixture = await createRecoveryFixture(Object.assign(source, { keys }), { drill });
+  await mountSecret(source);
+  await source.write('app/secret', { value: 'first' });
+  await fixture.take();
+  await source.request('DELETE', 'app/secret', undefined, source.rootToken);
+
+  const { problems } = await fixture.call([
+    'recover',
+    'app/secret',
+    '--json',
+    '--yes',
+    '--config',
+    fixture.config,
+  ]);
+
+  expect(problems, JSON.stringify(problems)).toMatchObject([
+    { fix: expect.stringContaining('"raw_storage_endpoint = true"') },
+  ]);
 });

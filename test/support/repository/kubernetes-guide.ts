@@ -31,6 +31,14 @@ export function documentedBlock(text: string, product: string, page?: Kubernetes
   return renameFor(product, matches[0]!.commands);
 }
 
+/** Returns the blocks of commands under this heading of the recovery guide, for this product. */
+export function documentedProcedure(heading: string, product: string): readonly string[] {
+  const sections = readRepositoryFile('docs/recover-kubernetes.md').split(/^## /m);
+  const section = sections.find((text) => text.startsWith(`${heading}\n`));
+  if (section === undefined) throw new Error(`no section is called ${heading}`);
+  return blocksOf(section).map(({ commands }) => renameFor(product, commands));
+}
+
 /** Like Helm, this merges maps and replaces everything else. */
 function merge(base: unknown, override: unknown): unknown {
   if (!isMap(base) || !isMap(override)) return override;
@@ -48,5 +56,5 @@ function renameFor(product: string, text: string): string {
   return text
     .replace(/(?<= -n |namespaces=|\/)vault(?=[\s/]|$)|vault(?=-(active|internal|\d))/g, 'openbao')
     .replace(/(?<=-- |'|pidof )vault(?=[ )])/g, 'bao')
-    .replaceAll('VAULT_CACERT', 'BAO_CACERT');
+    .replace(/VAULT_(?=CACERT|RAFT_NODE_ID)/g, 'BAO_');
 }

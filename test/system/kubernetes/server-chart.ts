@@ -9,10 +9,13 @@ export interface ServerChart {
   readonly hasTls?: boolean;
   /** Whether the configuration has `retry_join`. By default, an operator has to join each node. */
   readonly hasRetryJoin?: boolean;
+  /** Whether each node's ID is the name of its pod. By default, a node generates one, and saves it in a file. */
+  readonly setNodeId?: boolean;
   /** Overrides the default of OpenBao's chart. */
   readonly podManagementPolicy?: 'Parallel';
   /** The `seal` stanza for auto-unseal. */
   readonly seal?: string;
+  readonly hasRawEndpoint?: boolean;
   readonly extraContainers?: readonly object[];
   /** As in Helm, this replaces the list, so with TLS, it must contain `TLS_VOLUME`. */
   readonly volumes?: readonly object[];
@@ -58,6 +61,7 @@ export function serverChart(values: ServerChart): readonly object[] {
   const config = `
     ui = true
     disable_mlock = true
+    ${values.hasRawEndpoint ? 'raw_storage_endpoint = true' : ''}
     listener "tcp" {
       ${hasTls ? certificate : 'tls_disable = true'}
       address = "[::]:8200"
@@ -134,6 +138,7 @@ export function serverChart(values: ServerChart): readonly object[] {
                   { name: variable('ADDR'), value: `${scheme}://127.0.0.1:8200` },
                   { name: variable('API_ADDR'), value: `${scheme}://$(POD_IP):8200` },
                   { name: variable('CLUSTER_ADDR'), value: `https://$(HOSTNAME).${name}-internal:8201` },
+                  ...(values.setNodeId ? [podVariable(variable('RAFT_NODE_ID'), 'metadata.name')] : []),
                   { name: 'HOME', value: '/tmp' },
                   ...(hasTls ? [{ name: variable('CACERT'), value: '/tls/vault.ca' }] : []),
                 ],

@@ -2,7 +2,7 @@ import { mkdtemp } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Authority } from '../../support/helpers/certificates.ts';
 import type { TestResponse } from '../../support/helpers/send-request.ts';
-import { until } from '../../support/helpers/wait.ts';
+import { until, untilSparingly } from '../../support/helpers/wait.ts';
 import type { Kubernetes } from '../../support/servers/hosts/kubernetes.ts';
 import { type ServerChart, serverChart } from './server-chart.ts';
 
@@ -25,6 +25,14 @@ export class ServerSet {
 
   get name(): string {
     return this.#chart.name;
+  }
+
+  get hasAutoUnseal(): boolean {
+    return Boolean(this.#chart.seal);
+  }
+
+  get hasRetryJoin(): boolean {
+    return this.#chart.hasRetryJoin === true;
   }
 
   get pods(): readonly string[] {
@@ -55,7 +63,7 @@ export class ServerSet {
     const shares = this.#chart.seal
       ? { recovery_shares: 3, recovery_threshold: 2 }
       : { secret_shares: 3, secret_threshold: 2 };
-    const { json } = await until('the first pod to accept an initialization', async () => {
+    const { json } = await untilSparingly('the first pod to accept an initialization', async () => {
       const response = await this.request(this.pods[0]!, 'PUT', 'sys/init', shares);
       return response.status === 200 && response;
     });
@@ -65,17 +73,13 @@ export class ServerSet {
 
   /** Unseals each pod as soon as it has joined the cluster. */
   async unseal(pods = this.pods): Promise<void> {
-    try {
-      for (const pod of pods) await until(`${pod} to be unsealed`, () => this.#tryUnseal(pod));
-    } catch (cause) {
-      throw new Error(`cannot unseal ${pods.join(', ')}:\n${await this.#describe()}`, { cause });
-    }
+    for (const pod of pods) await this.#until(`${pod} to be unsealed`, () => this.#tryUnseal(pod));
   }
 
   async #tryUnseal(pod: string): Promise<boolean> {
     const readStatus = async () => (await this.request(pod, 'GET', 'sys/seal-status')).json;
     const { initialized, sealed } = await readStatus();
-    if (initialized !== true || sealed !== true) return sealed === false;
+    if (initialized !== true || sealed !== true || this.hasAutoUnseal) return sealed === false;
 
     for (const key of this.keys.slice(0, 2)) await this.request(pod, 'PUT', 'sys/unseal', { key });
     // A node that joins stays sealed for a moment after the last key. If OpenBao gets the keys again in that
@@ -92,7 +96,7 @@ export class ServerSet {
   /** Sends a request to the leader. Retries until there is one. */
   async requestLeader(method: string, path: string, body?: object): Promise<Record<string, unknown>> {
     const service = `services/${this.#chart.name}-active`;
-    const { status, json, text } = await until(`the leader to answer ${path}`, async () => {
+    const { status, json, text } = await untilSparingly(`the leader to answer ${path}`, async () => {
       const response = await this.#requestThroughProxy(service, method, path, body);
       // During an election, the service can still point to a standby, which redirects the request without
       // executing it.
@@ -116,7 +120,7 @@ export class ServerSet {
     return await this.#kubernetes.request(method, url, { body, token: this.rootToken });
   }
 
-  async countVoters(): Promise<number> {
+  async #countVoters(): Promise<number> {
     const { config } = await this.requestLeader('GET', 'sys/storage/raft/configuration');
     const { servers } = config as { readonly servers: readonly { readonly voter: boolean }[] };
     return servers.filter(({ voter }) => voter).length;
@@ -127,21 +131,28 @@ export class ServerSet {
    * unknown. So the error shows the state of the servers.
    */
   async awaitVoters(): Promise<void> {
-    const canAllVote = async () => (await this.countVoters()) === this.pods.length;
-    try {
-      await until('all servers to vote', canAllVote);
-    } catch (cause) {
-      throw new Error(`not all servers can vote:\n${await this.#describe()}`, { cause });
-    }
+    await this.#until('all servers to vote', async () => (await this.#countVoters()) === this.pods.length);
   }
 
-  /** With `OrderedReady`, a pod only starts when all earlier ones are ready. So the error shows their state. */
+  /** With `OrderedReady`, a pod only starts when all earlier ones are ready. */
   async awaitStart(pod: string): Promise<void> {
-    const isUp = async () => (await this.request(pod, 'GET', 'sys/seal-status')).status === 200;
+    await this.awaitSuccess(pod, 'sys/seal-status');
+  }
+
+  /** Waits until the pod responds to a request for this path with the status 200. */
+  async awaitSuccess(pod: string, path: string): Promise<void> {
+    await this.#until(
+      `${pod} to serve ${path}`,
+      async () => (await this.request(pod, 'GET', path)).status === 200,
+    );
+  }
+
+  /** Waits for a condition. The error shows the state of the servers. */
+  async #until(what: string, check: () => Promise<boolean>): Promise<void> {
     try {
-      await until(`${pod} to start`, isUp);
+      await untilSparingly(what, check);
     } catch (cause) {
-      throw new Error(`${pod} has not started:\n${await this.#describe()}`, { cause });
+      throw new Error(`timed out waiting for ${what}:\n${await this.#describe()}`, { cause });
     }
   }
 
@@ -154,6 +165,10 @@ export class ServerSet {
       ...this.pods.map((pod) => this.#kubectl('logs', pod, '--prefix', '--tail=30')),
     ];
     return (await Promise.all(parts.map((part) => part.catch(String)))).join('\n');
+  }
+
+  async clusterName(): Promise<string> {
+    return String((await this.requestLeader('GET', 'sys/seal-status')).cluster_name);
   }
 
   async leader(): Promise<string> {

@@ -30,7 +30,7 @@ group=$5 state=/run/kubernetes
 export PATH=$programs:/usr/sbin:/usr/bin:/sbin:/bin KUBECONFIG=$certificates/kubeconfig
 mount --make-rshared /
 mount -t tmpfs -o mode=0755 tmpfs /run
-mkdir -p /run/lock $state/{log,etcd,kubelet,cni} $state/volumes/{10..59}
+mkdir -p /run/lock $state/{log,etcd,kubelet,cni} $state/volumes/{10..79}
 mount --bind $state/log /var/log
 cd $state
 # The kubelet would change these settings for the whole machine. These files make it believe that it has.

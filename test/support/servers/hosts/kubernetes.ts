@@ -23,7 +23,7 @@ const POLICY_POLL_INTERVAL_MS = 300;
  * The names of the directories for persistent volumes, which boot-kubernetes.sh creates. No volume is used twice, so
  * there must be enough for all claims of a test file.
  */
-const VOLUMES = Array.from({ length: 50 }, (_, index) => String(index + 10));
+const VOLUMES = Array.from({ length: 70 }, (_, index) => String(index + 10));
 
 /**
  * A real Kubernetes with one node. Like an operator's laptop, this host can only reach its API. Everything

@@ -1,7 +1,8 @@
 import { rm } from 'node:fs/promises';
+import { guideLink } from '../../../base/guide.ts';
 import { writeAuditLog } from '../../../base/host-log.ts';
 import { parseSeal, RECOVERY_CONFIG_KEY } from '../../../core/snapshot/archive/archive-contents.ts';
-import { SnapshotError } from '../../../errors.ts';
+import { advise, SnapshotError } from '../../../errors.ts';
 import { formatKit } from '../../../recovery/barrier/emergency-kit.ts';
 import { drillSnapshot } from '../../../recovery/drill/drill.ts';
 import { makeKit } from '../../../recovery/make-kit.ts';
@@ -33,7 +34,11 @@ export async function run(context: CommandContext): Promise<Result> {
   const loaded = await loadSingleCluster(context);
   return await withRecovery(loaded, context, 'ask', async (recovery) => {
     if (externalServerUrl(recovery))
-      throw new SnapshotError('usage', 'drill.server: needs a binary, not a URL');
+      throw new SnapshotError('usage', 'drill.server: needs a binary, not a URL', {
+        advice: advise`run this on a host that has "vault" or "bao", can read the snapshots and can use the KMS
+            key, and do not set "drill.server" there: see
+            ${guideLink('docs/kubernetes.md#9-with-auto-unseal-create-an-emergency-kit')}`,
+      });
     const { kit, keys } = await confirmAndMakeKit(recovery, context);
 
     // This drill only tests the kit, which works however old the snapshot is.

@@ -199,6 +199,12 @@ it('emergency-kit reports that the cluster has no KMS', async () => {
   await expectExitBeforeKeys(terminal, 'opens without a KMS', 5);
 });
 
+it('emergency-kit refuses a server at a URL, and says where to run it', async () => {
+  const fixture = await prepareHost({ drill: { server: 'http://127.0.0.1:1' } });
+  const terminal = startInTerminal(fixture, ['emergency-kit', join(fixture.directory, 'kit.json')]);
+  await expectExitBeforeKeys(terminal, 'fix: run this on a host that has "vault" or "bao"', 2);
+});
+
 it('reports a missing seal stanza, and creates and uses an emergency kit with typed keys', async () => {
   const cluster = await startAutoUnsealed();
   onTestFinished(() => cluster.remove());

@@ -32,6 +32,9 @@ mount --make-rshared /
 mount -t tmpfs -o mode=0755 tmpfs /run
 mkdir -p /run/lock $state/{log,etcd,kubelet,cni} $state/volumes/{10..79}
 mount --bind $state/log /var/log
+# Whatever its root directory is, the kubelet has a socket and a certificate here, which two clusters must not share.
+mkdir -p /var/lib/kubelet
+mount -t tmpfs tmpfs /var/lib/kubelet
 cd $state
 # The kubelet would change these settings for the whole machine. These files make it believe that it has.
 for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1; do

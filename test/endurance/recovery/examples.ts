@@ -188,6 +188,12 @@ export const EXAMPLES: Readonly<Record<string, Example>> = {
     steps: overwriteTwo,
     runs: [nothingToWrite, allRecovered],
   },
+  'does not offer a snapshot from before the folder existed instead of a damaged one': {
+    goal: 'folder',
+    before: 1,
+    steps: [{ kind: 'enable' }, snapshot, write, snapshot, { ...damagePrevious, back: 0 }],
+    runs: [refused],
+  },
   'has separate entries for deletions that no single time undoes': {
     goal: 'folder',
     dialog: { entry: 0, replaces: true },

@@ -4,7 +4,7 @@
 
 import { toShellWord } from '../../../base/text/shell-word.ts';
 import { formatTime } from '../../../base/units.ts';
-import { advise, bareCommand, SnapshotError } from '../../../errors.ts';
+import { type Advice, advise, bareCommand, SnapshotError } from '../../../errors.ts';
 import type { TimelineGap } from '../../../selection/decide.ts';
 import type { SecretVersion } from '../../barrier/kv-records.ts';
 import type { StoredSecret } from '../../barrier/secret-reader.ts';
@@ -121,12 +121,17 @@ export async function planChosenState(
     return [await explainNotFound(context, targetPath, earlier, describeAbsence(state))];
 
   const bySource = Map.groupBy(served, ({ stored }) => stored?.source);
+  const isNewPath = listServed(context, { earlier }, fullPath).length === 0;
   // A refusal offers the snapshot that was checked. So if only the later one has anything, it takes over the gaps.
-  const isOnlyLater = !bySource.has(undefined) && listServed(context, { earlier }, fullPath).length === 0;
+  const isOnlyLater = !bySource.has(undefined) && isNewPath;
   const gaps = isOnlyLater && earlier ? await sources.walk.findGaps(recovery, earlier.snapshot) : [];
   let refusal: SnapshotError | undefined;
   for (const source of isOnlyLater ? bySource.keys() : new Set([earlier, ...bySource.keys()]))
     if (source) refusal ??= await sources.findRefusal(recovery, live, source.snapshot, { path, gaps });
+  if (isFolder && isNewPath && !isOnlyLater)
+    refusal = refusal?.reworded({
+      advice: advise`accept that in a terminal without --yes, or ${adviseListingVersions(path)}`,
+    });
   if (refusal) return [{ path: targetPath, state: refusal, takenAt: earlier?.takenAt }];
 
   const differences: Difference[] = [];
@@ -170,6 +175,11 @@ async function describeFolder(
   return { ...folder, since };
 }
 
+function adviseListingVersions(path: string): Advice {
+  return advise`to list the other versions, run:
+    ${bareCommand(`vault-snapshotd recover ${toShellWord(path)} --versions`)}`;
+}
+
 function describeAbsence({ before, earlier }: ChosenState): string {
   return before ? `not found at ${formatTime(before)}` : `not found in ${earlier!.snapshot.name}`;
 }
@@ -204,8 +214,7 @@ async function planUnstored(
 
     const lost =
       doubt?.error.message ?? `its ${describeVersion(version!)} is in no snapshot, and no longer in Vault`;
-    const advice = advise`to list the other versions, run:
-      ${bareCommand(`vault-snapshotd recover ${toShellWord(item.path)} --versions`)}`;
+    const advice = adviseListingVersions(item.path);
     const isInFolder = request.path.endsWith('/');
     if (isInFolder && !recovery.confirm && (await kv.read(await kv.requireEngine(live, path), path)))
       return {

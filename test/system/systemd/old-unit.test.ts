@@ -191,6 +191,14 @@ describe('the fallback directory', () => {
 
   it('is abandoned if another user creates it again after it was deleted', async () => {
     await start();
+    // The daemon checks the directory before each save, so it must not be frozen in between. Its saves end after
+    // retention has run.
+    const readState = () => shell(`cat ${FALLBACK}/state-*.json`);
+    await until('the last save', async () => {
+      const saved = await readState();
+      await untilReady();
+      return Boolean(JSON.parse(saved).state.jobs.retention?.ended_at) && saved === (await readState());
+    });
     const pid = await property('MainPID');
 
     // The copy has the names of the lock and the socket, so that nothing seems to be missing.

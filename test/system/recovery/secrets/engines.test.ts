@@ -188,7 +188,7 @@ describe('recover', () => {
     await fixture.take();
     expect(await recover(fixture, 'birds/')).toMatchObject({
       code: 0,
-      problems: [{ message: expect.stringMatching(/^nothing was deleted or overwritten/) }],
+      problems: [{ message: expect.stringMatching(/^no value was deleted or overwritten/) }],
     });
     await request('DELETE', 'sys/mounts/cages');
     await recover(fixture, 'cages/');

@@ -113,8 +113,8 @@ export async function readSnapshotContents(recovery: Recovery, verified: Snapsho
     const { type, count } = counter.describe();
     records.set(mounts.get(uuid) ?? `logical/${uuid}/`, type === 'other' ? count : counter.records);
   }
-  // For these engines, a different number of records is no news by itself. Issued certificates are the
-  // exception, because only their number shows that some were deleted.
+  // `diff` only shows the record count of these mounts if it has found a change in them. PKI is left out, because
+  // its certificates are not compared, so only the count shows that some were deleted.
   const comparedMounts = [...table.mounts.values()]
     .filter(({ type }) => type !== 'pki')
     .map(({ path }) => path);

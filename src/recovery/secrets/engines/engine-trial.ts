@@ -16,7 +16,7 @@ import type { Snapshot } from '../../../selection/read-snapshot.ts';
 import type { Recovery } from '../../recovery.ts';
 import * as recoveryApi from '../../recovery-api.ts';
 import { isOlderVersion, type RecoveryServer } from '../../recovery-server.ts';
-import { withEmptyServer } from '../../sandbox/sandbox.ts';
+import { RAW_ENDPOINT_SETTING, withEmptyServer } from '../../sandbox/sandbox.ts';
 import type { LiveCluster } from '../live-cluster.ts';
 import { ENGINE_POST, ENGINE_TIMEOUT_MS, type Engine, enableEngine, parseEnginePath } from './engine.ts';
 import { writeRecords } from './write-records.ts';
@@ -48,7 +48,7 @@ export async function rehearseEngines(
     batchBytes: bytes,
     servers,
     needsKms: false,
-    extra: 'raw_storage_endpoint = true',
+    extra: RAW_ENDPOINT_SETTING,
   };
 
   const rehearseAll = async ({ server }: { readonly server: RecoveryServer }) => {

@@ -117,7 +117,7 @@ export class HistoryReader implements MountHistory {
   async *readAround(chosen: DecryptedSnapshot): AsyncGenerator<DecryptedSnapshot> {
     const recovery = this.#recovery;
     const { takenAt: time, snapshot } = chosen;
-    // A file is often used because no destination is reachable.
+    // If the chosen snapshot is a file, no others are listed, because the destinations might be unreachable.
     const since = snapshot.destination && (await readTimelineSince(recovery, time));
     const later = since?.entries.filter(({ takenAt }) => takenAt > time) ?? [];
     let readCount = 0;

@@ -1,5 +1,6 @@
-// Not everything that has happened to a folder since the chosen state belongs to the accident. This file finds what
-// the operator has to know in order to choose among its secrets. Nothing here decides what is written.
+// Finds the facts that the plan of `recover` shows for a folder: when each secret was last changed, which ones were
+// changed more than once, and which ones are new. They help the operator tell damage from an intended change, such as
+// a rotated password. Nothing here decides what is written.
 
 import { inParallel } from '../../../base/async/parallel.ts';
 import { ignoreFailure } from '../../../errors.ts';

@@ -52,7 +52,18 @@ describe('packaging/install.sh', () => {
     expect((await installedFiles()).filter((file) => file !== LICENSE)).toEqual(expected);
     expect(await installedFiles()).toContain(LICENSE);
     expect(expected).toContain('/usr/share/man/man1/vault-snapshotd.1.gz 644 root');
+    expect(expected).toContain('/usr/libexec/vault-snapshotd/grant-config-access 755 root');
     expect(await sh('stat --format=%a /etc/vault-snapshotd')).toBe('700\n');
+  });
+
+  it('only asks for a configuration if there is none, and leads from the old agent to its guide', async () => {
+    expect(await sh(SCRIPT)).toContain('write a configuration');
+    expect(await sh(`echo {} >${CONFIG}; ${SCRIPT}`)).toContain('test your configuration');
+    const besideAgent = await sh(
+      `systemd-run --unit=snapshot sleep infinity; ${SCRIPT}; systemctl stop snapshot`,
+    );
+    expect(besideAgent).toContain('docs/moving-over.md');
+    expect(besideAgent).not.toContain('enable --now');
   });
 
   it('starts nothing at first, and restarts a running daemon when it runs again', async () => {

@@ -319,6 +319,15 @@ describe("Vault's directory", () => {
     expect(await listReadableFiles()).toBe('/etc/vault.d/ca.pem\n');
   });
 
+  it('is not used instead of /etc/vault-snapshotd on a file system without ACLs', async () => {
+    await recreateDirectory('0750');
+    await shell('mount -t ramfs -o mode=0700 none /etc/vault-snapshotd');
+    onTestFinished(async () => void (await shell(`systemctl stop ${UNIT}; umount /etc/vault-snapshotd`)));
+    await shell(`install -m 0640 -g ${UNIT} ${CONFIG} ${PRIVATE_CONFIG}`);
+    expect(await listReadableFiles()).toBe('');
+    expect(await shell("stat -c '%U:%G %a' /etc/vault-snapshotd")).toBe(`root:${UNIT} 750\n`);
+  });
+
   it('is named as the reason if the daemon cannot reach a certificate in it', async () => {
     await recreateDirectory('0750');
     await fixture.configure({ addr: 'https://127.0.0.1:1', tls: { ca_cert: '/etc/vault.d/ca.pem' } });

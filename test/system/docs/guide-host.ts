@@ -107,7 +107,8 @@ export class GuideHost {
 
   /** Starts an old agent with a unit of this name. */
   async startOldAgent(name: string, program = 'sleep infinity'): Promise<void> {
-    await this.write(`/usr/local/bin/${name}`, `#!/bin/sh\n${program}\n`);
+    // Like the real agent, it exits with 1 when it is stopped.
+    await this.write(`/usr/local/bin/${name}`, `#!/bin/sh\ntrap 'exit 1' TERM\n${program}\n`);
     await this.write(
       `/etc/systemd/system/${name}.service`,
       `[Service]\nUser=vault\nExecStart=/usr/local/bin/${name}\n[Install]\nWantedBy=multi-user.target\n`,

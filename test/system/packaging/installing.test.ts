@@ -2,7 +2,7 @@
 // old agent.
 
 import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import { until } from '../../support/helpers/wait.ts';
@@ -101,6 +101,7 @@ describe('migrating from the old agent', () => {
     await expectOldAgent();
     await follow(replace);
     expect(await services()).toEqual({ active: ['vault-snapshotd'], enabled: ['vault-snapshotd'] });
+    expect(await host.must('systemctl is-failed snapshot || true')).toBe('inactive\n');
     expect(await follow(list)).toContain('verified');
     const webhook = await WebReceiver.start();
     await follow({ ...addAlerts, commands: addAlerts.commands.replace('<webhook URL>', webhook.address) });
@@ -140,6 +141,14 @@ describe('the deb', () => {
   it('has units that systemd accepts, even if the host only has essential programs', async () => {
     await host.must(INSTALL);
     expect(await host.must('systemd-analyze verify /usr/lib/systemd/system/vault-snapshotd* 2>&1')).toBe('');
+  });
+
+  it('has units that run one script as root, which only root can change', async () => {
+    const script = '/usr/libexec/vault-snapshotd/grant-config-access';
+    await host.must(INSTALL);
+    const privileged = "grep -ohE '^Exec\\w+=[-@:]*[+!]\\S+' /usr/lib/systemd/system/vault-snapshotd* | uniq";
+    expect(await host.must(privileged)).toBe(`ExecStartPre=+-${script}\n`);
+    expect(await host.must(`stat -c '%U %a' ${script} ${dirname(script)}`)).toBe('root 755\nroot 755\n');
   });
 
   it('can be upgraded even if the daemon cannot start', async () => {

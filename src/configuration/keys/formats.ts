@@ -137,6 +137,13 @@ const secret: Format<SecretSource> = {
     v.is(LineSchema, written) ? open({ kind: 'literal', text: written }) : reference.read(written, open),
 };
 
+/** The format of a secret that can have several lines, such as the contents of a key file. */
+const multilineSecret: Format<SecretSource> = {
+  ...secret,
+  read: (written, open) =>
+    typeof written === 'string' ? open({ kind: 'literal', text: written }) : reference.read(written, open),
+};
+
 /**
  * The format of environment variables or headers: an object whose values are strings or references to
  * secrets.
@@ -300,6 +307,7 @@ export const FORMATS = {
   text,
   texts: listOf(text),
   secret,
+  multilineSecret,
   environment: secrets,
   references: listOf(reference),
   /**

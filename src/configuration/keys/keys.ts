@@ -181,7 +181,7 @@ export const GENERAL_KEYS = {
     'Encrypt snapshots with these age public keys. Keep the secret keys on another host.',
     { protects: true },
   ),
-  identity: defineKey('secret', 'age secret key, for recoveries and `vault-snapshotd watch`.'),
+  identity: defineKey('multilineSecret', 'age secret key, for recoveries and `vault-snapshotd watch`.'),
   signing_key: defineKey('secret', 'Signs snapshots, so forged ones are detected.', {
     example: { credential: SIGNING_CREDENTIAL },
     protects: true,

@@ -37,7 +37,9 @@ export const AZURE_ERRORS: ErrorRules = {
     {
       name: /^AuthorizationPermissionMismatch$/,
       code: 'storage_denied',
-      advice: 'assign the role "Storage Blob Data Contributor" on the container',
+      advice:
+        'if you use a SAS, give it the permissions "rcwdl", and "t" for tags. ' +
+        'Otherwise, assign the role "Storage Blob Data Contributor" on the container',
     },
     {
       name: /^CannotVerifyCopySource$/,

@@ -10,8 +10,8 @@ import { advise, quotedCommand, SnapshotError } from '../../errors.ts';
 import { createSdkAgent } from '../http-agent.ts';
 import { withLoginTimeout } from '../login-timeout.ts';
 import { type AddressingStyle, detectStyle } from './addressing.ts';
-import { hasName, regionNamedIn, S3_ERRORS, s3StatusOf } from './errors.ts';
-import type { S3Settings } from './settings.ts';
+import { hasName, OTHER_PROVIDER_ERRORS, regionNamedIn, S3_ERRORS, s3StatusOf } from './errors.ts';
+import { isOtherProvider, type S3Settings } from './settings.ts';
 
 type Sdk = typeof import('@aws-sdk/client-s3');
 type CreateClient = (region: string | undefined, style: AddressingStyle) => Promise<S3Client>;
@@ -326,7 +326,11 @@ async function createCredentialProvider(settings: S3Settings, deps: DriverDeps) 
     if (RoleArn) return fromTemporaryCredentials({ ...assumeRoleOptions, clientConfig });
     return fromNodeProviderChain({ ...(profile && { profile }), clientConfig });
   };
-  return withLoginTimeout(createProvider, deps.idleMs, S3_ERRORS);
+  return withLoginTimeout(
+    createProvider,
+    deps.idleMs,
+    isOtherProvider(settings) ? OTHER_PROVIDER_ERRORS : S3_ERRORS,
+  );
 }
 
 /**

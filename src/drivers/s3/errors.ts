@@ -101,6 +101,19 @@ export const S3_ERRORS: ErrorRules = {
   ],
 };
 
+/** The errors of a login at another service than Amazon S3, where the role of an EC2 instance is of no use. */
+export const OTHER_PROVIDER_ERRORS: ErrorRules = {
+  ...S3_ERRORS,
+  meanings: [
+    {
+      name: /^CredentialsProviderError$/,
+      code: 'storage_login_failed',
+      advice: advise`set "access_key_id" and "secret_access_key" (${guideLink('docs/s3-compatible.md')})`,
+    },
+    ...S3_ERRORS.meanings,
+  ],
+};
+
 const ServiceErrorSchema = v.object({
   name: v.string(),
   message: v.fallback(v.string(), ''),

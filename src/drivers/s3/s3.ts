@@ -24,7 +24,7 @@ import { unquote } from './etag.ts';
 import { ObjectReader } from './object-reader.ts';
 import { LateLocks } from './protection/late-locks.ts';
 import { createS3Protection, s3ProbeOptions } from './protection/protection.ts';
-import { S3_AGENT_KEYS, S3_KEYS, type S3Settings } from './settings.ts';
+import { isOtherProvider, S3_AGENT_KEYS, S3_KEYS, type S3Settings } from './settings.ts';
 import { explainDeniedLock, uploadParametersFor } from './upload-parameters.ts';
 import { Uploader, type UploadIdentity } from './uploader.ts';
 
@@ -47,7 +47,7 @@ export const s3: DriverDefinition<typeof S3_KEYS> = {
   cloud: {
     credentialsKey: 'access_key_id',
     variables: /^AWS_(ACCESS|SECRET|SESSION|PROFILE)/,
-    isOtherProvider: ({ s3_endpoint }) => s3_endpoint !== undefined && !s3_endpoint.includes('amazonaws'),
+    isOtherProvider,
   },
   errors: S3_ERRORS,
   advice: { readPermission: 's3:GetObject' },

@@ -219,3 +219,8 @@ export const S3_AGENT_KEYS: AgentKeys = {
 
 export type S3Settings = Values<typeof S3_KEYS>;
 export type S3Options = v.InferOutput<typeof OptionsSchema>;
+
+/** Whether the bucket is at another service than Amazon S3. */
+export function isOtherProvider({ s3_endpoint }: S3Settings): boolean {
+  return s3_endpoint !== undefined && !s3_endpoint.includes('amazonaws');
+}

@@ -1,5 +1,6 @@
 // Finds problems in the results of jobs other than taking snapshots, and in the process around them.
 
+import { guideLink } from '../../base/guide.ts';
 import { lastSnapshot } from '../../core/cluster/due.ts';
 import type { JobName } from '../../core/cluster/jobs/job.ts';
 import {
@@ -13,7 +14,6 @@ import {
   toFailure,
 } from '../../core/cluster/state/cluster-state.ts';
 import {
-  type DataAccess,
   dataAccessOf,
   errorOfTestResult,
   isDamage,
@@ -173,11 +173,7 @@ export function* checkDrill({ destinations }: ClusterState, now: Date): Generato
   const latest = lastSnapshot(destinations);
   if (error.code === 'stale' && (isSnapshotDue || latest?.name !== recorded.name)) return;
   const recordedFailure = toFailure(error, new Date(recorded.at));
-  // The fix tells the operator on which host to run a command, and that name comes from the stored drill
-  // record. Without signatures, an attacker could put a command into that record, so only a plain host name
-  // is shown.
-  const host = /^[\w.-]+$/.test(recorded.by) ? recorded.by : 'the host of that drill';
-  const cause = withNextDrill(recordedFailure, host, dataAccessOf(recorded));
+  const cause = withNextDrill(recordedFailure, recorded);
   yield draftProblem('drill', cause, { prefix: 'restore drill failed: ' });
 }
 
@@ -200,23 +196,32 @@ function selectDrillToReport(destinations: readonly DestinationState[]): LastDri
  * Adds the command for a new drill to the fix. Unless the data was stale, only a drill resolves the alert, and
  * the next scheduled drill can be weeks away.
  */
-function withNextDrill(failure: Failure, host: string, dataAccess: DataAccess): Cause {
+function withNextDrill(failure: Failure, recorded: LastDrill): Cause {
+  // The fix tells the operator on which host to run a command, and that name comes from the stored drill
+  // record. Without signatures, an attacker could put a command into that record, so only a plain host name
+  // is shown.
+  const host = /^[\w.-]+$/.test(recorded.by) ? recorded.by : 'the host of that drill';
+  const where = recorded.in_pod ? "in the drill's job" : `on ${host}`;
   const cause = toCause(failure);
   if (failure.code === 'stale') {
-    const prevention = `shorten "frequency", or allow older data with "drill.max_age" or --max-age on ${host}`;
+    const prevention = `shorten "frequency", or allow older data with "drill.max_age" or --max-age ${where}`;
     return { ...cause, advice: advise`run ${cli('snapshot')}. Then ${prevention}` };
   }
-  const drill = cli(dataAccess === 'flag' ? 'drill --keys -' : 'drill');
+  const needsKeys = dataAccessOf(recorded) === 'flag';
+  const drill =
+    recorded.in_pod && !needsKeys
+      ? advise`the drill's job again (${guideLink('docs/chart.md#drill-every-week')})`
+      : advise`${cli(needsKeys ? 'drill --keys -' : 'drill')} ${where}`;
   // A record has no fix, because an attacker could forge one.
   if (!isSnapshotAtFault(failure))
     return {
       ...cause,
-      advice: advise`apply the fix in the log of that drill. Then run ${drill} on ${host}`,
+      advice: advise`apply the fix in the log of that drill. Then run ${drill}`,
     };
   // For a damaged copy, the error's own advice does not fit. It was written for a corrupt download from
   // Vault, not for a stored snapshot.
   const repair = isDamage(failure)
     ? advise`run ${cli('verify')} on the leader to mark the damaged copy, and ${cli('snapshot')} to get an intact one`
     : cause.advice;
-  return { ...cause, advice: advise`${repair}. Then run ${drill} on ${host}` };
+  return { ...cause, advice: advise`${repair}. Then run ${drill}` };
 }

@@ -105,7 +105,7 @@ async function findPreviousDrill(
 function makeRecord(
   result: DrillResult,
   previous: StoredDrill | undefined,
-  { hostname, clock }: Host,
+  { hostname, clock, env }: Host,
 ): DrillRecord {
   const { snapshot, attemptedName, findings, error, seconds } = result;
   const checks: string[] = [];
@@ -128,7 +128,8 @@ function makeRecord(
   const previousStatus = previous?.record.latest ?? null;
   if (!changesStatus(result, previousStatus)) return { ...record, latest: previousStatus };
   const snapshotName = snapshot?.name ?? attemptedName ?? 'no snapshot';
-  return { ...record, latest: updateStatus(previousStatus, snapshotName, result, record) };
+  const status = updateStatus(previousStatus, snapshotName, result, record);
+  return { ...record, latest: { ...status, in_pod: Boolean(env.KUBERNETES_SERVICE_HOST) } };
 }
 
 function changesStatus(result: DrillResult, previous: LastDrill | null): boolean {

@@ -60,8 +60,13 @@ export async function requireIsolation(
       advice: 'block its network access: a copy of the cluster would revoke leases that are still in use',
     });
 
-  if (attempts.some(({ host, outcome }) => outcome === 'blocked' && !forbidden.vaultHosts.includes(host)))
-    return;
+  const probes = attempts.filter(({ host }) => !forbidden.vaultHosts.includes(host));
+  if (probes.some(({ outcome }) => outcome === 'blocked')) return;
+  const unresolved = probes.map(({ host }) => host).join(', ');
+  if (unresolved) {
+    const message = `drill.probe: cannot resolve ${unresolved}, so the isolation cannot be verified`;
+    throw new SnapshotError('refused', message, { advice: 'correct the name, or use an IP address' });
+  }
   throw new SnapshotError('refused', 'drill.server: cannot verify that it is isolated', {
     advice:
       'set "drill.probe" to an address that is always up and is not a Vault node, such as a database: ' +

@@ -23,7 +23,7 @@ const DEFINITIONS: readonly (readonly [string, KeyDefinition])[] = [
   ...DRIVERS.flatMap(({ block, keys }) => flattenKeys({ [block]: { ...COMMON_DESTINATION_KEYS, ...keys } })),
 ];
 const isForSecrets = ({ format }: KeyDefinition) =>
-  typeof format === 'string' && ['secret', 'environment', 'webhooks'].includes(format);
+  typeof format === 'string' && ['secret', 'multilineSecret', 'environment', 'webhooks'].includes(format);
 const arbitraryKey = (isSecret: boolean) =>
   fc.constantFrom(
     ...DEFINITIONS.filter(([, definition]) => isForSecrets(definition) === isSecret).map(([key]) => key),

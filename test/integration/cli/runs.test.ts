@@ -195,7 +195,54 @@ it('only needs the secret key to read the contents of encrypted snapshots', asyn
   });
 });
 
+describe('verify with an encrypted file and no configuration', () => {
+  async function verifyWith(toVariable: (keyFile: string) => string) {
+    const identity = await generateX25519Identity();
+    const settings = {
+      addr: (await startFakeLeader()).address,
+      encrypt: await identityToRecipient(identity),
+    };
+    const fixture = await createCliFixture({ settings });
+    await fixture.call(['--once']);
+    const [name = ''] = await fixture.stored();
+    const env = { VAULT_SNAPSHOTD_IDENTITY: toVariable(`# a comment\n${identity}\n`) };
+    const { stdout } = await runCommand(['verify', '--json', join(fixture.folderOf('local'), name)], { env });
+    expect((await fixture.call(['check', '--offline', '--settings'], { env })).stdout).not.toContain(
+      identity,
+    );
+    return JSON.parse(stdout);
+  }
+
+  it('takes the contents of a key file from the variable', async () => {
+    expect(await verifyWith((keyFile) => keyFile)).toMatchObject({
+      rows: [{ result: 'intact' }],
+      problems: [],
+    });
+  });
+
+  it('says why it cannot use the variable', async () => {
+    expect(await verifyWith(() => '{"file": "relative.key"}')).toMatchObject({
+      rows: [{ result: 'unchanged, but encrypted' }],
+      problems: [{ message: expect.stringContaining('VAULT_SNAPSHOTD_IDENTITY: identity: must be') }],
+      exit_code: 0,
+    });
+  });
+});
+
 describe('check', () => {
+  it('asks a watcher for neither write access nor the signing key', async () => {
+    const public_key = createKeyPair().publicKey.export({ type: 'spki', format: 'der' }).toString('base64');
+    const settings = { addr: 'http://127.0.0.1:1', token: undefined, public_key };
+    const fixture = await createCliFixture({ settings });
+    const { rows, problems } = await runJson(fixture, 'check');
+    expect(rows).toContainEqual({
+      check: 'destinations',
+      result: 'skipped',
+      detail: expect.stringContaining('watch --once'),
+    });
+    expect(problems.filter(({ code }) => code)).toMatchObject([{ subject: 'connection' }]);
+  });
+
   it.each([
     { settings: {}, code: 5 },
     { settings: { cluster: { id: EXAMPLE_FACTS.cluster_id } }, code: 0 },

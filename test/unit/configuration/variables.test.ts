@@ -153,6 +153,7 @@ const VALID_TEXTS: Readonly<Record<FormatName, string>> = {
   repository: '/repository',
   retain: '72',
   secret: '12345',
+  multilineSecret: '# comment\n12345',
   server: '/usr/bin/vault',
   servers: 'kms.example.com:443',
   text: '2026',

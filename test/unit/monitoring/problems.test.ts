@@ -925,6 +925,12 @@ describe('a failed drill that was set up to read data', () => {
       `"vault-snapshotd ${command} --cluster prod-eu" on drills-1`,
     );
   });
+
+  it('names no host if it has run in a pod', () => {
+    expect(problemsAfter({ ...failed, in_pod: true })[0]?.fix).toMatch(
+      /Then run the drill's job again \(\S+\)$/,
+    );
+  });
 });
 
 it('keeps the text of a forged drill record out of the fix', () => {

@@ -9,6 +9,17 @@ it('refuses a drill server whose name only begins like a loopback address', asyn
   ).rejects.toThrow('drill.server: 127.example.test might have access to another network');
 });
 
+it('names a probe that does not resolve, instead of asking for one', async () => {
+  const addresses = ['vault-0', 'db.example.test'].map((host) => ({ host, port: 5432 }));
+  const tryAddress = async () => 'unresolved' as const;
+  await expect(
+    requireIsolation('127.0.0.1', { addresses, vaultHosts: ['vault-0'] }, NEVER_ABORTED, { tryAddress }),
+  ).rejects.toMatchObject({
+    message: 'drill.probe: cannot resolve db.example.test, so the isolation cannot be verified',
+    advice: 'correct the name, or use an IP address',
+  });
+});
+
 it.each([
   [3_000, 'isolated'],
   [60_000, 'drill.server: can reach db.example.test:5432'],

@@ -30,6 +30,8 @@ export const LastDrillSchema = v.object({
   ...TestResultSchema.entries,
   /** Unless this is `none`, only a drill that opens the snapshot resolves `error`. Older records lack it. */
   data_access: v.optional(DataAccessSchema),
+  /** Whether the drill ran in Kubernetes, where `by` is no host that an operator could log in to. */
+  in_pod: v.optional(v.boolean()),
   /**
    * When a drill last succeeded, how long it took, and the size of its snapshot. All three fields are null if
    * no drill has succeeded yet.

@@ -147,3 +147,18 @@ it('causes an alert if it cannot read "recovery.shares"', async () => {
   const { problems } = await fixture.call(['list', '--json', '--config', fixture.config]);
   expect(problems).toMatchObject([{ topic: 'drill', message }]);
 });
+
+it('records whether it has failed in a pod, so that the alert names the job or the host', async () => {
+  const recovery = { shares: [{ file: '/nonexistent/share' }] };
+  const fixture = await createRecoveryFixture(await vaultForTest(), { recovery });
+  await fixture.take();
+
+  for (const [env, step] of [
+    [{ KUBERNETES_SERVICE_HOST: '127.0.0.1' }, "Then run the drill's job again"],
+    [{}, 'Then run "vault-snapshotd drill" on '],
+  ] as const) {
+    await fixture.call(['drill', '--scheduled', '--json', '--config', fixture.config], env);
+    const { problems } = await fixture.call(['list', '--json', '--config', fixture.config]);
+    expect(problems).toMatchObject([{ topic: 'drill', fix: expect.stringContaining(step) }]);
+  }
+});

@@ -51,10 +51,20 @@ describe('S3', () => {
       if (method === 'GET') outgoing.writeHead(401).end();
     });
     await stubEnv({ AWS_EC2_METADATA_SERVICE_ENDPOINT: address });
-    const storage = storageForTest({ kind: 'aws', block: { s3_bucket: 'backups', s3_endpoint: address } });
+    const storage = storageForTest({ kind: 'aws', block: { s3_bucket: 'backups', s3_region: 'eu-west-3' } });
 
     await expect(storage.stat(KEY, NEVER_ABORTED)).rejects.toMatchObject({
       advice: expect.stringContaining('--http-put-response-hop-limit 2'),
+    });
+  });
+
+  it('only asks for an access key if a service other than AWS has none', async () => {
+    await stubEnv({ AWS_EC2_METADATA_DISABLED: 'true' });
+    const block = { s3_bucket: 'backups', s3_endpoint: 'http://127.0.0.1:1' };
+
+    await expect(storageForTest({ kind: 'aws', block }).stat(KEY, NEVER_ABORTED)).rejects.toMatchObject({
+      code: 'storage_login_failed',
+      advice: expect.stringMatching(/^set "access_key_id" and "secret_access_key" \(\S+\)$/),
     });
   });
 

@@ -153,18 +153,18 @@ function describeAccess(destination: Destination, access: ProbeResult): readonly
   const written = isReused ? 'reused' : 'wrote';
   if (access.isWriteOnly) {
     const detail =
-      `${written} ${location}, but cannot list, read or delete: ` +
+      `${written} a test file, but cannot list, read or delete: ` +
       'snapshots there are neither verified nor pruned';
-    return [{ subject: 'access', result: 'ok', detail }];
+    return [{ subject: 'access', result: 'ok', detail, location }];
   }
 
   const steps = [written];
   if (!listError) steps.push('listed');
   if (!isUnreadable && !isCold) steps.push('read');
   if (!isLocked && !deleteError) steps.push('deleted');
-  const done = `${[steps.slice(0, -1).join(', '), steps.at(-1)].filter(Boolean).join(' and ')} ${location}`;
+  const done = `${[steps.slice(0, -1).join(', '), steps.at(-1)].filter(Boolean).join(' and ')} a test file`;
   const detail = isLocked ? `${done}, but cannot delete it yet because it is locked` : done;
-  const proofs: ProofLine[] = [{ subject: 'access', result: 'ok', detail }];
+  const proofs: ProofLine[] = [{ subject: 'access', result: 'ok', detail, location }];
   if (destination.isWriteOnly) {
     const detail =
       '"write_only" is set, but these credentials can do more than write: restrict them, or remove the key';

@@ -74,7 +74,7 @@ function judgeDestination(
     const maxBytes = Math.floor(
       (space.freeBytes - space.reservedBytes) / (eventually + GROWTH_FACTOR * space.copies),
     );
-    return { result: 'ok', detail: `${free}: "retain" fits if a snapshot is under ${formatBytes(maxBytes)}` };
+    return { result: 'ok', detail: `${free}: "retain" fits snapshots under ${formatBytes(maxBytes)}` };
   }
 
   const room = `room for ${describeRoom(space, snapshotBytes)}`;

@@ -37,6 +37,8 @@ export interface CheckResult {
   readonly proof?: string;
   readonly result: 'ok' | 'skipped' | 'note' | 'FAIL';
   readonly detail?: Advice;
+  /** Where the probe was stored. Only `--json` prints it, because it is too long for the table. */
+  readonly location?: string;
   readonly error?: SnapshotError;
 }
 
@@ -109,7 +111,7 @@ async function checkSteps(
         type === 'static'
           ? 'Keep a copy of its key outside the cluster'
           : 'Protect the KMS key from deletion';
-      return `auto-unseal (${type}), raft. ${advice}: without it, snapshots only open with an emergency kit`;
+      return `auto-unseal (${type}), raft. ${advice}: snapshots need it, or an emergency kit`;
     },
     async 'auth method'() {
       if (isWrapped) return await checkWrappedSecretId(vault, isDaemonLoggedIn, signal);

@@ -13,6 +13,7 @@ export interface ProofLine {
    */
   readonly result: 'ok' | 'FAIL' | 'skipped' | 'note';
   readonly detail: Advice;
+  readonly location?: string;
   /** The error with its fix. Every `FAIL` has one. */
   readonly error?: SnapshotError;
 }

@@ -5,7 +5,7 @@
 // the probe has no hold, and only proves the hold if the probe has no lock.
 
 import { ONE_ATTEMPT } from '../../base/async/retry.ts';
-import { joinKey } from '../../base/object-key.ts';
+import { baseName, joinKey } from '../../base/object-key.ts';
 import { formatTime } from '../../base/units.ts';
 import type { ProbeResult } from '../../core/storage/probe.ts';
 import {
@@ -109,7 +109,7 @@ export async function attackReused(
   const bypass = lock && !mightBeHeld(probe) ? await tryToBypass(context, probe, lock) : undefined;
   return {
     proofs: withBypass(judgeUnreleased(context, probe, deletion), bypass),
-    notes: wasBypassed(bypass) ? [] : [describeKept(context, probe)],
+    notes: wasBypassed(bypass) ? [] : [describeKept(probe)],
   };
 }
 
@@ -284,7 +284,7 @@ async function removeOrKeep(context: ProofContext, probe: ProtectedProbe): Promi
     return [];
   } catch (error) {
     const isLocked = toExpectedError(error, signal).code === 'storage_locked';
-    return isLocked && !showsFailure(probe.report) ? [describeKept(context, probe)] : [];
+    return isLocked && !showsFailure(probe.report) ? [describeKept(probe)] : [];
   }
 }
 
@@ -313,14 +313,11 @@ function describeBypass({ setting, value: mode }: Finding): ProofLine {
   return { subject: setting, result: 'note', detail };
 }
 
-function describeKept(
-  { storage }: ProofContext,
-  { key, report, storedAt, isReused }: ProtectedProbe,
-): ProofLine {
+function describeKept({ key, report, storedAt, isReused }: ProtectedProbe): ProofLine {
   const { lockedUntil, isHeld } = report;
   const lock =
     lockedUntil === undefined ? 'is locked' : `is locked until ${formatTime(new Date(lockedUntil))}`;
   const age = isReused ? `: it shows how the bucket stored objects at ${formatTime(storedAt)}` : '';
-  const detail = `${storage.locate(key)} ${isHeld ? 'has a hold' : lock}, so checks of these settings reuse it${age}`;
+  const detail = `${baseName(key)} ${isHeld ? 'has a hold' : lock}, so checks of these settings reuse it${age}`;
   return { subject: 'cleanup', result: 'note', detail };
 }

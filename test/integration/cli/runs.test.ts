@@ -262,7 +262,7 @@ describe('check', () => {
     const fixture = await createCliFixture({ settings: { addr: (await startFakeLeader()).address } });
     const { code, stdout } = await fixture.call(['check']);
     expect(code).toBe(0);
-    expect(normalizeOutput(stdout, fixture).replaceAll(/probe-\w+/g, 'PROBE')).toMatch(
+    expect(normalizeOutput(stdout, fixture)).toMatch(
       new RegExp(
         [
           'CHECK  RESULT  DETAIL',
@@ -274,7 +274,7 @@ describe('check', () => {
           'canary  ok  not configured',
           'leadership  ok  leader: .*',
           'spool  ok  .* free',
-          'local  ok  wrote, listed, read and deleted HOME/local/vault-snapshotd-PROBE',
+          'local  ok  wrote, listed, read and deleted a test file',
           ' *ok  refuses to overwrite',
           ' *ok  .* free.*"retain".*',
           'alerts  note  alerts only reach the log.*',
@@ -312,8 +312,12 @@ describe('check', () => {
   });
 
   it.each([
-    { settings: {}, isRecommended: true },
-    { settings: { canary: 'secret/canary' }, isRecommended: false },
+    { settings: {}, isRecommended: false },
+    { settings: { notify: { webhook: 'http://127.0.0.1:1' } }, isRecommended: true },
+    {
+      settings: { notify: { webhook: 'http://127.0.0.1:1' }, canary: 'secret/canary' },
+      isRecommended: false,
+    },
     { settings: { notify: { heartbeat: 'http://127.0.0.1:1/beat' } }, isRecommended: false },
   ])("recommends a way to notice that the leader's daemon has stopped: $settings", async ({
     settings,

@@ -95,7 +95,7 @@ it.each(
 it('says in "check" whether "retain" will fit, and only warns if it will not', async () => {
   const { host } = await createSharedDisk(LAYOUTS['a directory'], { freeMb: 30 });
   const checkSpace = async () => (await host.run('check')).rows.find(({ proof }) => proof === 'space');
-  expect((await checkSpace())?.detail).toMatch(/"retain" fits if a snapshot is under 6\d\d kB/);
+  expect((await checkSpace())?.detail).toMatch(/"retain" fits snapshots under 6\d\d kB/);
 
   await host.configure({ retain: 3 });
   await host.takeSnapshots(5);

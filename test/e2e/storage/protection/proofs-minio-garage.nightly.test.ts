@@ -34,7 +34,7 @@ describe('a service that honors the settings', () => {
     expect(stdout).toMatch(
       new RegExp(
         [
-          '\naws +ok +wrote, listed, read and deleted \\S+',
+          '\naws +ok +wrote, listed, read and deleted a test file',
           ' +ok +refuses to overwrite',
           ' +ok +s3_object_lock: refuses to delete a probe with a lock in COMPLIANCE mode',
           ' +ok +encrypted with the KMS key test-key',

@@ -56,15 +56,17 @@ export async function createProofHost(
     return { code, rows, problems, stderr };
   };
   /**
-   * Runs `check`. `lines` has the result and the detail of each proof, with `PROBE` in place of the probe's
-   * location and `TIME` in place of times.
+   * Runs `check`. `lines` has the result and the detail of each proof, with `PROBE` in place of the probe
+   * and `TIME` in place of times.
    */
   const check = async () => {
     const result = await runCommand('check');
     const lines = result.rows
       .filter(({ proof }) => proof !== undefined)
       .map(({ result, detail = '' }) => `${result} ${detail}`.trim())
-      .map((line) => line.replace(/\S+-probe-[\w-]+/, 'PROBE').replace(/\d{4}-\S+ \S+Z/g, 'TIME'));
+      .map((line) =>
+        line.replace(/a test file|\S+-probe-[\w-]+/, 'PROBE').replace(/\d{4}-\S+ \S+Z/g, 'TIME'),
+      );
     return { ...result, lines };
   };
   return { fixture, runCommand, check };

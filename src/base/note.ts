@@ -22,6 +22,8 @@ export interface Note {
   readonly subject?: string;
   /** The error code. A note without a code is a warning, which does not change the exit code. */
   readonly code?: ErrorCode;
+  /** Only a problem of a cluster has a level. */
+  readonly level?: 'failing' | 'attention';
   readonly message: string;
   /** Further lines below the message. They are only for people, so no result for `--json` has them. */
   readonly details?: readonly string[];

@@ -4,7 +4,7 @@
 /** These variables are read by the program, by Vault's command line, or by a client that the program uses. */
 const HIDDEN_VARIABLES = [
   /^(VAULT|BAO)_(?!SNAPSHOTD_TEST_)/,
-  /^(AWS|AZURE|GOOGLE|GCLOUD|CLOUDSDK|INFISICAL|RESTIC|RUSTIC|RCLONE)_/i,
+  /^(AWS|AZURE|GOOGLE|GCLOUD|CLOUDSDK|INFISICAL|RESTIC|RUSTIC|RCLONE|SUDO)_/i,
   /^(SSH_AUTH_SOCK|STORAGE_EMULATOR_HOST|NODE_USE_ENV_PROXY)$/,
   // These tell a client which platform it runs on, and where to get that platform's credentials.
   /^(GCE|GAE|CLOUD_RUN|IDENTITY|IMDS|MSI|KUBERNETES)_/,

@@ -45,6 +45,7 @@ export function shortenStatus(clusters: Clusters): Result {
   return {
     summary,
     rows: isLarge ? countRows(rows) : rows,
+    showsLevels: true,
     extraColumns: ['bytes', 'location'],
     problems,
   };

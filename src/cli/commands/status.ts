@@ -31,6 +31,7 @@ export async function run(context: CommandContext): Promise<Result> {
         problems.map((problem) => ({ ...(key && { cluster: key }), ...problem })),
       ),
     ),
+    showsLevels: true,
     extraColumns: ['bytes', 'location'],
     summary: [...summarize(status, clusters), ...noteLogOnly(clusters)],
   };

@@ -22,7 +22,8 @@ import {
   textPartsOf,
   withParts,
 } from '../../errors.ts';
-import { exitCodeOf, type Result } from '../result.ts';
+import { exitCodeOf, type Result, type Row } from '../result.ts';
+import { addSudo, findSudoPrefix } from '../sudo.ts';
 import { describeAge, formatCell } from './format-cell.ts';
 import { renderRows } from './table.ts';
 import { UNLIMITED_WIDTH, wrapText } from './wrap.ts';
@@ -33,6 +34,7 @@ interface Screen {
   readonly paint: Paint;
   /** The flag `--config` of this command, which the commands in a fix need, too. */
   readonly configFlag: string | undefined;
+  readonly sudo: string | undefined;
 }
 
 /** Prints the result of a command to stdout. */
@@ -42,7 +44,13 @@ export function printResult({ otherProblems = [], ...result }: Result, isJson: b
       ...note,
       ...toFixFields(note.fix),
     }));
-    const json = { ...result, extraColumns: undefined, problems, exit_code: exitCodeOf(result) };
+    const json = {
+      ...result,
+      extraColumns: undefined,
+      showsLevels: undefined,
+      problems,
+      exit_code: exitCodeOf(result),
+    };
     host.out(`${toPrintableJson(JSON.stringify(json))}\n`);
     return;
   }
@@ -72,8 +80,8 @@ export function printError({ message, parts, code, trace = [] }: SnapshotError, 
 
 /** Prints a progress note or a warning to stderr. If it wraps, its lines are aligned after `label`. */
 export function printNotice(text: Advice, host: Host, label = ''): void {
-  const { width } = screenOf(host, host.isStderrTerminal);
-  host.err(`${wrapText(label, toOneLineParts(text), width).join('\n')}\n`);
+  const { width, sudo } = screenOf(host, host.isStderrTerminal);
+  host.err(`${wrapText(label, toOneLineParts(addSudo(text, sudo)), width).join('\n')}\n`);
 }
 
 /** Prints a question to stderr, and leaves the cursor after it. A line break before it is kept. */
@@ -86,37 +94,49 @@ export function printQuestion(question: string, host: Host): void {
 
 function screenOf(host: Host, isTerminal: boolean): Screen {
   const paint = createPainter(host.env, isTerminal);
-  if (!isTerminal) return { width: UNLIMITED_WIDTH, paint, configFlag: undefined };
+  const sudo = findSudoPrefix(host);
+  if (!isTerminal) return { width: UNLIMITED_WIDTH, paint, sudo, configFlag: undefined };
   const words = host.argv.flatMap((word) => word.split(/(?<=^--config)=/));
   const config = words.includes('--config') ? words[words.indexOf('--config') + 1] : undefined;
-  return { width: host.columns(), paint, configFlag: config && `--config ${toShellWord(config)}` };
+  return { width: host.columns(), paint, sudo, configFlag: config && `--config ${toShellWord(config)}` };
 }
 
-function renderFix(label: string, fix: Advice, { width, configFlag }: Screen): readonly string[] {
+function renderFix(label: string, fix: Advice, { width, configFlag, sudo }: Screen): readonly string[] {
   const addConfig = (command: string) => {
     const [program, ...words] = command.split(' ');
     const hasConfig = words.some((word) => /^'?--config(=|$)/.test(word));
     return !configFlag || hasConfig ? command : [program, configFlag, ...words].join(' ');
   };
-  return wrapText(label, toOneLineParts(editOwnCommands(fix, addConfig)), width);
+  return wrapText(label, toOneLineParts(addSudo(editOwnCommands(fix, addConfig), sudo)), width);
 }
 
 function renderResult(
-  { summary = [], isSummaryLast, problems, ...table }: Result,
+  { summary = [], isSummaryLast, showsLevels = false, problems, ...table }: Result,
   screen: Screen,
   now: Date,
 ): string {
-  const { width, paint } = screen;
-  const notes = problems.map((note) => renderNote(note, screen, now));
+  const { width, paint, sudo } = screen;
+  const notes = problems.map((note) => renderNote(labelOf(note, showsLevels, paint), note, screen, now));
+  const rows = table.rows.map((row) => addSudoToRow(row, sudo));
   const sections = [
-    summary.flatMap((line) => renderSummaryLine(toOneLineParts(line), width)),
-    renderRows(table, width, now, (header) => paint('bold', header)),
+    summary.flatMap((line) => renderSummaryLine(toOneLineParts(addSudo(line, sudo)), width)),
+    renderRows({ ...table, rows }, width, now, (header) => paint('bold', header)),
     // Wrapped notes are paragraphs, which need an empty line between them.
     ...(width === UNLIMITED_WIDTH ? [notes.flat()] : notes),
   ];
   if (isSummaryLast) sections.push(sections.shift()!);
   const texts = sections.filter((lines) => lines.length > 0).map((lines) => lines.join('\n'));
   return `${texts.join('\n\n') || 'nothing to do'}\n`;
+}
+
+function labelOf({ code, level }: Note, showsLevels: boolean, paint: Paint): string {
+  if (!code) return paint('yellow', 'note');
+  return showsLevels && level === 'attention' ? paint('yellow', 'WARN') : paint('red', 'FAIL');
+}
+
+function addSudoToRow(row: Row, sudo: string | undefined): Row {
+  const addToCell = (value: unknown) => (value instanceof RichText ? addSudo(value, sudo) : value);
+  return Object.fromEntries(Object.entries(row).map(([field, value]) => [field, addToCell(value)]));
 }
 
 /** The lines of a numbered step are aligned after its number. */
@@ -131,13 +151,12 @@ function renderSummaryLine(line: Advice, width: number): readonly string[] {
   );
 }
 
-function renderNote(note: Note, screen: Screen, now: Date): readonly string[] {
-  const { width, paint } = screen;
+function renderNote(label: string, note: Note, screen: Screen, now: Date): readonly string[] {
+  const { width } = screen;
   const { code, cluster, destination, subject, message, since, fix, fix_parts, guide, stack = [] } = note;
   const sentence = toOneLine(
     [cluster, destination, subject, message].filter((part) => part !== undefined).join(': '),
   );
-  const label = code ? paint('red', 'FAIL') : paint('yellow', 'note');
   const lines = [...wrapText(`${label}  `, code ? `${sentence} (${code})` : sentence, width)];
   for (const frame of stack) lines.push(`        ${toOneLine(frame)}`);
   for (const line of note.details ?? []) lines.push(...wrapText('      ', toOneLine(line), width));

@@ -1,4 +1,4 @@
-// Lays out text for a terminal. Sentences wrap at words, and a command in them gets its own line, so that it
+// Lays out text for a terminal. Sentences wrap at words, and a command that ends one gets its own line, so that it
 // can be pasted:
 //
 //   fix: correct the configuration, then run
@@ -7,7 +7,7 @@
 import stringWidth from 'string-width';
 import wrapAnsi from 'wrap-ansi';
 import { isCode, toBlockLayout } from '../../base/text/code-blocks.ts';
-import { type Advice, textPartsOf } from '../../errors.ts';
+import { type Advice, type TextPart, textPartsOf } from '../../errors.ts';
 
 /** The width of a pipe or a file, where nothing is wrapped because people search it with grep. */
 export const UNLIMITED_WIDTH = Number.POSITIVE_INFINITY;
@@ -27,7 +27,9 @@ export function wrapText(label: string, text: Advice, width: number): readonly s
   const addWords = (words: string) => {
     if (words.trim() === '') return;
     const fitsFirstLine = lines.length === 0 && stringWidth(`${label}${words}`) <= width;
-    const wrapped = fitsFirstLine ? words : wrapWords(words, width - indent.length);
+    const wrapped = fitsFirstLine
+      ? words.replaceAll(NO_BREAK_SPACE, ' ')
+      : wrapWords(words, width - indent.length);
     for (const line of wrapped.trim().split('\n')) {
       const isFirst = lines.length === 0;
       if (isFirst && (label === '' || stringWidth(`${label}${line}`) <= width)) lines.push(`${label}${line}`);
@@ -41,7 +43,7 @@ export function wrapText(label: string, text: Advice, width: number): readonly s
   };
 
   let words = '';
-  for (const part of toBlockLayout(textPartsOf(text))) {
+  for (const part of toBlockLayout(inlineCommands(textPartsOf(text), width - indent.length))) {
     if (isCode(part)) {
       addWords(words);
       addIndented(`${indent}${INDENT}`, part.text);
@@ -52,6 +54,19 @@ export function wrapText(label: string, text: Advice, width: number): readonly s
   }
   addWords(words);
   return lines.length > 0 ? lines : [label.trimEnd()];
+}
+
+/**
+ * Turns each command in the middle of a sentence into one quoted word, so that the sentence stays together. A command
+ * still gets its own line if it is too long for that, or has characters that quoting or wrapping could change.
+ */
+function inlineCommands(parts: readonly TextPart[], width: number): readonly TextPart[] {
+  return parts.map((part, index) => {
+    const isMidSentence = /^[,: ]/.test(parts[index + 1]?.text ?? '');
+    if (part.type !== 'command' || part.is_bare || !isMidSentence) return part;
+    const word = `"${part.text.replaceAll(' ', NO_BREAK_SPACE)}"`;
+    return word.length < width && /^[\w ',./:=@+-]+$/.test(part.text) ? { type: 'text', text: word } : part;
+  });
 }
 
 /** Keeps a date and its time on the same line, by joining them with a no-break space while it wraps. */

@@ -20,6 +20,7 @@ import { type Distrust, explainDistrust } from '../../configuration/untrusted-fi
 import { findConfig, sourceOf } from '../clusters/load-configuration.ts';
 import { type Flags, type ParsedCommand, RECOVERY_CONFIG_PATH } from '../context.ts';
 import { handlesKeys } from '../program.ts';
+import { findSudoPrefix, SUDO_VARIABLE } from '../sudo.ts';
 import { passOnDistrust } from './inherited-distrust.ts';
 import { runAsService } from './run-as-service.ts';
 import { runAsUser } from './run-as-user.ts';
@@ -38,11 +39,13 @@ export async function dropRoot(command: ParsedCommand, host: Host): Promise<numb
   const untrusted = await findFirstUntrusted(config, host);
   const distrust = untrusted && (await explainDistrust(untrusted));
   const isOnTerminal = host.isStdoutTerminal && host.isStderrTerminal;
+  const sudo = findSudoPrefix(host);
   const variables = {
     ...passOnDistrust(
       distrust ?? (name === 'check' ? await findFileThatRecoveriesRefuse(flags, host) : undefined),
     ),
     ...(isOnTerminal && { [TERMINAL_WIDTH_VARIABLE]: String(host.columns()) }),
+    ...(sudo && { [SUDO_VARIABLE]: sudo }),
   };
 
   const exitCode = await runAsService(command, host, variables);

@@ -28,7 +28,7 @@ export interface KeyVariable {
 const PREFIX = 'VAULT_SNAPSHOTD_';
 
 /** Matches the variables that the program sets for its own child processes, and those of its tests. */
-const OWN_VARIABLE = /^VAULT_SNAPSHOTD_(DISTRUST|SWITCH_USER|TERMINAL_WIDTH|TEST_\w+)$/;
+const OWN_VARIABLE = /^VAULT_SNAPSHOTD_(DISTRUST|SUDO|SWITCH_USER|TERMINAL_WIDTH|TEST_\w+)$/;
 
 /**
  * Matches the *service links* that Kubernetes sets in every pod, for each Service whose name begins with

@@ -340,6 +340,14 @@ describe("a command without keys, with another user's configuration", () => {
     );
   });
 
+  it('prints a fix with sudo, although the command runs as the other user', async () => {
+    const { write, run } = await createFixture();
+    const config = await write('theirs/snapshot.json', '{');
+    const output = await run('list', config, { SUDO_COMMAND: '/usr/bin/vault-snapshotd list' });
+    expect(output).toContain('running as daemon');
+    expect(output).toContain('"sudo vault-snapshotd check --offline"');
+  });
+
   it('only sends a token of Kubernetes that the other user can read', async () => {
     const { vault, destination, write, run, received } = await createFixture();
     const jwt_path = await write('jwt', ROOT_SECRET, 0o600);

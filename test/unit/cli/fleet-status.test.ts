@@ -59,10 +59,10 @@ it('lists each destination of a few clusters', () => {
 
 it('shows each cause once, the worst first, and each mistake in the configuration', () => {
   const states = fleetOf(300, (index) => (index < 2 ? invalid(`team-${index}.json:1: unknown key`) : DENIED));
-  expect(printStatus(states).match(/^FAIL {2}.*?: [\w.-]+/gm)).toEqual([
+  expect(printStatus(states).match(/^(FAIL|WARN) {2}.*?: [\w.-]+/gm)).toEqual([
     'FAIL  team-2 and 297 more clusters: disk',
-    'FAIL  team-0: team-0.json',
-    'FAIL  team-1: team-1.json',
+    'WARN  team-0: team-0.json',
+    'WARN  team-1: team-1.json',
   ]);
   expect(summarizeAll(states, NOW)).toBe(
     'problems in 300 of 300 clusters: team-2 and 297 more clusters: disk: no new snapshot since ' +

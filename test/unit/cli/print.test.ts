@@ -96,7 +96,13 @@ describe('a command in a fix', () => {
     [advise`run ${cli('list')}. Then wait`, ['fix: run', 'vault-snapshotd list', 'Then wait']],
     [advise`run ${quotedCommand(RECOVER)}, then wait`, ['fix: run', RECOVER, 'then wait']],
     [advise`to go back, run: ${bareCommand(RECOVER)}`, ['fix: to go back, run:', RECOVER]],
-    [advise`${quotedCommand('bao auth list')} shows them`, ['fix:', 'bao auth list', 'shows them']],
+    [advise`${quotedCommand('bao auth list')} shows them`, ['fix: "bao auth list" shows them']],
+    [advise`after that, run ${cli('list')} there`, ['fix: after that, run', '"vault-snapshotd list" there']],
+    [advise`run ${quotedCommand('ls "a"')} there`, ['fix: run', 'ls "a"', 'there']],
+    [
+      advise`run ${cli('verify --all --sign')} there`,
+      ['fix: run', 'vault-snapshotd verify --all --sign', 'there'],
+    ],
     [
       advise`add: ${policyRule('path "sys/mounts" { capabilities = ["read"] }')}. Then wait`,
       ['fix: add:', 'path "sys/mounts" { capabilities = ["read"] }', 'Then wait'],
@@ -115,7 +121,7 @@ describe('a command in a fix', () => {
     [['--config=my file', 'list']],
   ])('keeps the configuration of %j', (argv) => {
     const host = new FakeHost({ argv, env: { NO_COLOR: '1' }, isStdoutTerminal: true, columns: () => 80 });
-    const fix = advise`run ${cli('copy')}, or ${cli('keygen')}`;
+    const fix = advise`run ${cli('copy')}. Or run ${cli('keygen')}`;
     printResult({ rows: [], problems: [{ message: 'broken', fix }] }, false, host);
     expect(host.stdout).toContain("  vault-snapshotd --config 'my file' copy\n");
     expect(host.stdout).toContain('  vault-snapshotd keygen\n');
@@ -182,6 +188,36 @@ describe('a command in a fix', () => {
       'src/configuration/example.ts',
       'src/monitoring/alerts/message.ts',
     ]);
+  });
+});
+
+describe('after sudo', () => {
+  const SUDO = { SUDO_COMMAND: '/usr/bin/vault-snapshotd status' };
+  const LIST = 'vault-snapshotd list';
+
+  it.each([
+    [LIST, SUDO, 'sudo '],
+    ['vault-snapshotd init s3', SUDO, 'sudo '],
+    [LIST, { ...SUDO, VAULT_TOKEN: 'a', AWS_PROFILE: 'b' }, 'sudo --preserve-env=AWS_PROFILE,VAULT_TOKEN '],
+    ['systemctl reload vault-snapshotd', { ...SUDO, VAULT_TOKEN: 'a' }, 'sudo '],
+    ['vault login', SUDO, ''],
+    ['vault-snapshotd keygen', SUDO, ''],
+    [LIST, {}, ''],
+    [LIST, { SUDO_COMMAND: '/bin/bash' }, ''],
+    [LIST, { ...SUDO, KUBERNETES_SERVICE_HOST: '10.0.0.1' }, ''],
+    [LIST, { ...SUDO, JOURNAL_STREAM: '8:1' }, ''],
+  ])('prints "%s" in %j with the prefix "%s", except in JSON', (command, env, prefix) => {
+    const fix = quotedCommand(command);
+    const result = { summary: [fix], rows: [{ to_do: fix }], problems: [{ message: 'broken', fix }] };
+    const host = Object.assign(new FakeHost({ env }), { isRoot: true });
+    printResult(result, false, host);
+    printNotice(fix, host);
+    printError(new SnapshotError('failed', 'broken', { advice: fix }), host);
+    expect(`${host.stdout}${host.stderr}`.match(/".*"/g)).toEqual(Array(5).fill(`"${prefix}${command}"`));
+
+    const script = Object.assign(new FakeHost({ env }), { isRoot: true });
+    printResult(result, true, script);
+    expect(script.stdout).not.toContain('sudo');
   });
 });
 

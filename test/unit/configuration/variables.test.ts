@@ -82,6 +82,7 @@ describe('the name of a variable', () => {
       DRILL_SERVICE_HOST: '10.0.0.1',
       DISTRUST: 'null',
       SWITCH_USER: '{}',
+      SUDO: 'sudo',
       TERMINAL_WIDTH: '80',
       TEST_SEED: '1',
     };

@@ -21,6 +21,8 @@ const PASSWORD = 'correct horse battery staple';
 const INTERVAL_SECONDS = 4;
 const RETAIN = 3;
 const COLORS = ['cyan', 'magenta', 'yellow'] as const;
+/** A longer path, as on macOS, leaves no room for the daemons' sockets, whose paths end at about 100 bytes. */
+const MAX_TMPDIR_LENGTH = 30;
 
 /** The demo waits for these log messages. */
 const STORED_MESSAGE = 'run done';
@@ -36,7 +38,7 @@ interface Demo {
 
 async function runDemo(binary: string, directory: string): Promise<void> {
   printStep('1. Three OpenBao nodes form a raft cluster.');
-  const cluster = await startCluster(3, { binary });
+  const cluster = await startCluster(3, { binary, ip: '127.0.0.1' });
   const leader = await cluster.leader();
   await leader.write('sys/mounts/secret', { type: 'kv', options: { version: '2' } });
   await leader.write('secret/data/team/db', { data: { user: 'app', password: PASSWORD } });
@@ -166,7 +168,7 @@ function trackChildren(): () => Promise<void> {
 async function main(signal: AbortSignal): Promise<void> {
   const binary = await installServer(OPENBAO, (line) => console.log(`${line}: 75 MB`), signal);
   signal.throwIfAborted();
-  const directory = mkdtempSync(join(tmpdir(), 'demo-'));
+  const directory = mkdtempSync(join(tmpdir().length > MAX_TMPDIR_LENGTH ? '/tmp' : tmpdir(), 'demo-'));
   // With this variable, the nodes also create their directories inside ours, so that they are removed with
   // it.
   process.env.TMPDIR = directory;

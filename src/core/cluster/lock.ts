@@ -7,6 +7,7 @@ import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { chmod, type FileHandle, lstat, open, readdir, unlink } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
+import { platform } from 'node:os';
 import { join } from 'node:path';
 import { addAbortSignal } from 'node:stream';
 import { text } from 'node:stream/consumers';
@@ -52,17 +53,17 @@ export async function lock({ directory, name, holder, taken }: LockOptions): Pro
   try {
     await makeDirectory(directory);
     folder = await open(directory, 'r');
-    await once(server.listen(shortPath(folder, ownFile)), 'listening');
+    await once(server.listen(shortPath(directory, folder, ownFile)), 'listening');
     // Ignore an error with an incoming connection, because this process must keep the lock.
     server.on('error', () => undefined);
     // The lock also works on a file system that cannot do this.
-    await protectFromCleanup(shortPath(folder, ownFile)).catch(() => undefined);
+    await protectFromCleanup(shortPath(directory, folder, ownFile)).catch(() => undefined);
     // Listen before checking for others, so that two processes that start at the same time notice each other.
     const otherFiles = (await readdir(directory)).filter(
       (file) => file.startsWith(prefix) && file !== ownFile,
     );
     for (const otherFile of otherFiles) {
-      const otherHolder = await findHolder(shortPath(folder, otherFile));
+      const otherHolder = await findHolder(shortPath(directory, folder, otherFile));
       if (otherHolder !== undefined) throw taken(otherHolder);
       await ignoreMissing(unlink(join(directory, otherFile)));
     }
@@ -82,7 +83,10 @@ export async function isLocked(directory: string, name: string): Promise<boolean
   try {
     await using folder = await open(directory, 'r');
     for (const file of await readdir(directory))
-      if (file.startsWith(prefixOf(name)) && (await findHolder(shortPath(folder, file))) !== undefined)
+      if (
+        file.startsWith(prefixOf(name)) &&
+        (await findHolder(shortPath(directory, folder, file))) !== undefined
+      )
         return true;
     return false;
   } catch (error) {
@@ -95,7 +99,10 @@ export async function isLocked(directory: string, name: string): Promise<boolean
 export async function removeStaleLocks(directory: string, namePrefix: string): Promise<void> {
   await using folder = await open(directory, 'r');
   for (const file of await readdir(directory))
-    if (file.startsWith(prefixOf(namePrefix)) && (await findHolder(shortPath(folder, file))) === undefined)
+    if (
+      file.startsWith(prefixOf(namePrefix)) &&
+      (await findHolder(shortPath(directory, folder, file))) === undefined
+    )
       await ignoreMissing(unlink(join(directory, file)));
 }
 
@@ -110,10 +117,10 @@ function prefixOf(name: string): string {
 
 /**
  * Returns a short path to a file in the open folder, because the path of a socket is limited to about 100
- * characters.
+ * characters. Only Linux has such paths. On other systems, which only run the demo, the directory must be short.
  */
-function shortPath(folder: FileHandle, file: string): string {
-  return `/proc/self/fd/${folder.fd}/${file}`;
+function shortPath(directory: string, folder: FileHandle, file: string): string {
+  return join(platform() === 'linux' ? `/proc/self/fd/${folder.fd}` : directory, file);
 }
 
 /**

@@ -1,4 +1,5 @@
 import { randomInt } from 'node:crypto';
+import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { connect, createServer, type ListenOptions, type Server } from 'node:net';
 
@@ -15,16 +16,31 @@ export async function freePorts(address: string, count: number): Promise<number[
   const ports: number[] = [];
   while (ports.length < count) {
     const port = randomInt(MIN_PORT, MAX_PORT);
-    // The reservation is an abstract Unix socket, because Linux removes that when its process ends.
-    const reservation = await listen({ path: `\0vault-snapshotd-test-port-${port}` });
-    if (reservation === undefined) continue;
-    reservation.unref();
+    if (!(await reserve(port))) continue;
     const server = await listen({ port, host: address });
     if (server === undefined) continue;
     await new Promise((closed) => server.close(closed));
     ports.push(port);
   }
   return ports;
+}
+
+/**
+ * Reserves a TCP port by binding the UDP port of the same number, which the kernel frees when this process ends.
+ * Returns false if it is already reserved.
+ */
+async function reserve(port: number): Promise<boolean> {
+  const socket = createSocket('udp4').unref();
+  const listening = once(socket, 'listening');
+  try {
+    socket.bind(port, '127.0.0.1');
+    await listening;
+    return true;
+  } catch (error) {
+    socket.close();
+    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return false;
+    throw error;
+  }
 }
 
 /** Starts a server that listens at this address. Returns undefined if the address is in use. */

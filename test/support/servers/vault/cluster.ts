@@ -10,6 +10,8 @@ import type { VaultNode } from './vault-node.ts';
 
 export interface ClusterOptions
   extends Pick<VaultOptions, 'shares' | 'threshold' | 'extraConfig' | 'listener' | 'binary' | 'isBare'> {
+  /** The address that all nodes share. By default, each has its own, which only works on Linux. */
+  readonly ip?: string;
   /** The certificate must contain the addresses of all nodes: 127.0.0.2, 127.0.0.3 and so on. */
   readonly tls?: ServerTls;
   /** Whether the first node runs autopilot. Without it, the other nodes can vote as soon as they join. */
@@ -28,7 +30,7 @@ const LONG_TIMEOUTS = 60;
 /** With this value, the standbys elect a new leader after two to four seconds. */
 const SHORT_TIMEOUTS = 2;
 
-/** A raft cluster. Each node has its own loopback address, from 127.0.0.2. */
+/** A raft cluster. By default, each node has its own loopback address, from 127.0.0.2. */
 export class VaultCluster {
   readonly nodes: readonly VaultNode[];
 
@@ -98,7 +100,7 @@ export async function startCluster(size = 3, options: ClusterOptions = {}): Prom
   const optionsOf = (number: number) => ({
     ...options,
     hasAutopilot: number > 1 || leaderHasAutopilot,
-    ip: `127.0.0.${number + 1}`,
+    ip: options.ip ?? `127.0.0.${number + 1}`,
     nodeId: `node-${number}`,
     performanceMultiplier: hasElections ? SHORT_TIMEOUTS : LONG_TIMEOUTS,
   });

@@ -6,27 +6,37 @@
 #
 # In both modes, the command can neither create namespaces nor mount file systems. This script itself needs
 # root and debootstrap. It creates the Debian system on its first run, and then reuses it.
+# That is Debian 13, or with DEBIAN_RELEASE=bullseye, Debian 11.
 set -euo pipefail
 # In a private mount namespace, mounts disappear at the end, and other runs cannot unmount them.
 [ "${OWN_MOUNTS:-}" = 1 ] || OWN_MOUNTS=1 exec unshare --mount "$0" "$@"
 kind=$1; shift
-root=${PLAIN_MACHINE:-/var/tmp/plain-machine}
+release=${DEBIAN_RELEASE:-trixie}
+root=${PLAIN_MACHINE:-/var/tmp/plain-machine}${DEBIAN_RELEASE:+-$release}
 here=$(cd "$(dirname "$0")/.." && pwd)
 trust=(SSL_CERT_FILE PIP_CERT NODE_EXTRA_CA_CERTS REQUESTS_CA_BUNDLE)
 
 make_system() {
-  local new=$root.new mirror
+  # The caller's temporary directory does not exist in the new system.
+  local -x TMPDIR=/tmp
+  local new=$root.new packages=(python3-pip git) mirror
   mirror=$(grep -rhoPm1 '^URIs: \K\S+' /etc/apt/sources.list.d/debian.sources || echo http://deb.debian.org/debian)
   rm -rf "$new"
-  debootstrap --variant=minbase --no-check-gpg --include=ca-certificates,procps trixie "$new" "$mirror"
+  debootstrap --variant=minbase --no-check-gpg --include=ca-certificates,procps "$release" "$new" "$mirror"
   cp /etc/resolv.conf "$new/etc/"
   # The new system needs this host's settings to reach the mirror.
   cp -r /etc/apt/apt.conf.d/. "$new/etc/apt/apt.conf.d/"
   rm -f "$new"/etc/apt/apt.conf.d/{*docker*,20packagekit,50appstream}
   if [ -d /etc/apt/auth.conf.d ]; then cp -r /etc/apt/auth.conf.d "$new/etc/apt/"; fi
-  echo "deb [trusted=yes] $mirror trixie main" > "$new/etc/apt/sources.list"
-  chroot "$new" sh -c 'apt-get update -qq &&
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends nodejs npm python3-pip git'
+  echo "deb [trusted=yes] $mirror $release main" > "$new/etc/apt/sources.list"
+  if [ "$release" = bullseye ]; then
+    # Debian 11 only has Node 12.
+    npm install --global --ignore-scripts --prefix "$new/usr/local" "node-linux-$(node -p process.arch)@20.20.2" npm@10.8.2
+  else
+    packages+=(nodejs npm)
+  fi
+  chroot "$new" apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive chroot "$new" apt-get install -y -qq --no-install-recommends "${packages[@]}"
   chroot "$new" useradd --create-home --shell /bin/bash dev
   mv "$new" "$root"
 }
@@ -61,7 +71,9 @@ for name in "${trust[@]}"; do
 done
 if [ -f /etc/pip.conf ]; then cp /etc/pip.conf "$root/etc/"; fi
 if [ -f ~/.npmrc ]; then install -m 600 ~/.npmrc "$root$home/.npmrc"; chroot "$root" chown "$owner:" "$home/.npmrc"; fi
-export -p | grep -E ' (SSL_CERT|PIP_|NODE_EXTRA|REQUESTS_CA|npm_config|NPM_CONFIG|COREPACK)' > "$root$work/env" || true
+# Inside an npm script, some of npm's variables name paths of this host, so those are left out.
+export -p | grep -E ' (SSL_CERT|PIP_|NODE_EXTRA|REQUESTS_CA|npm_config|NPM_CONFIG|COREPACK)' |
+  grep -vE ' npm_config_(cache|\w*config|\w*prefix)=' > "$root$work/env" || true
 chroot "$root" chown -R "$owner:" "$work"
 
 mount -t proc proc "$root/proc"

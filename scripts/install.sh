@@ -3,6 +3,10 @@
 set -eu
 cd "$(dirname "$0")/.."
 
+# A Mac shares its checkout with the dev container, but some packages only work on the system that installed them.
+ls -d "node_modules/@esbuild/$(uname | tr '[:upper:]' '[:lower:]')"-* >/dev/null 2>&1 ||
+  rm -f node_modules/.package-lock.json node_modules/.bin/node
+
 # npm writes this file last. If it is missing, an installation was interrupted.
 installed=node_modules/.package-lock.json
 if [ ! -f "$installed" ] || [ -n "$(find package-lock.json -newer "$installed")" ]; then

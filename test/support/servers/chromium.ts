@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { ServerChild } from '../helpers/child.ts';
-import { CHROMIUM, serverBinary } from './install/binaries.ts';
+import { CHROMIUM, findHostProgram, serverBinary } from './install/binaries.ts';
 
 const FLAGS = [
   '--headless',
@@ -48,20 +48,12 @@ export class Chromium {
   /** Starts the browser, which keeps its profile in this empty directory. */
   static async start(directory: string): Promise<Chromium> {
     const profile = join(directory, 'profile');
-    const program = await serverBinary(CHROMIUM);
-    // The package's own configuration expects fonts where AWS Lambda has them.
-    const fonts = `<dir>${join(dirname(program), 'fonts')}</dir><cachedir>${directory}/font-cache</cachedir>`;
-    await writeFile(join(directory, 'fonts.conf'), `<fontconfig>${fonts}</fontconfig>`);
+    const { program, env } = await prepareBrowser(directory);
     const child = await ServerChild.start(
       program,
       [...FLAGS, `--user-data-dir=${profile}`, 'about:blank'],
       join(directory, 'chromium.log'),
-      {
-        ...process.env,
-        HOME: directory,
-        LD_LIBRARY_PATH: join(dirname(program), 'al2023/lib'),
-        FONTCONFIG_PATH: directory,
-      },
+      { ...process.env, HOME: directory, ...env },
     );
     const [port, path] = await child.untilReady('the port of the browser', async () => {
       const lines = (await readFile(join(profile, 'DevToolsActivePort'), 'utf8')).split('\n');
@@ -107,6 +99,25 @@ export class Chromium {
     if (error) waiting?.reject(new Error(error.message));
     else waiting?.resolve(result);
   }
+}
+
+/** Returns the path of the browser, and the variables that it needs. */
+async function prepareBrowser(directory: string): Promise<{ program: string; env: NodeJS.ProcessEnv }> {
+  if (!CHROMIUM) return { program: findInstalledBrowser(), env: {} };
+  const program = await serverBinary(CHROMIUM);
+  // The package's own configuration expects fonts where AWS Lambda has them.
+  const fonts = `<dir>${join(dirname(program), 'fonts')}</dir><cachedir>${directory}/font-cache</cachedir>`;
+  await writeFile(join(directory, 'fonts.conf'), `<fontconfig>${fonts}</fontconfig>`);
+  return {
+    program,
+    env: { LD_LIBRARY_PATH: join(dirname(program), 'al2023/lib'), FONTCONFIG_PATH: directory },
+  };
+}
+
+function findInstalledBrowser(): string {
+  const program = findHostProgram('chromium') ?? findHostProgram('chromium-browser');
+  if (program !== undefined) return program;
+  throw new Error(`on ${process.arch}, this test needs a browser: install the package chromium`);
 }
 
 /** A tab that records its errors and requests. */

@@ -4,6 +4,7 @@
 // the checkout, which cache.ts manages.
 
 import { createHash } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { access, constants, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { cacheDirectory } from './cache.ts';
@@ -85,7 +86,9 @@ export const ANSIBLE_PYTHON: DebianServer = {
   ],
 };
 
-export const CHROMIUM: NpmBrowser = { name: 'chromium', npmPackage: '@sparticuz/chromium' };
+/** The package only has a browser for x86-64. Other hosts need their own. */
+export const CHROMIUM: NpmBrowser | undefined =
+  process.arch === 'x64' ? { name: 'chromium', npmPackage: '@sparticuz/chromium' } : undefined;
 
 export const VAULT: CondaServer = { name: 'vault', condaPackages: ['vault=1.21.4=hfc2019e_0'] };
 export const VAULT_2: CondaServer = { name: 'vault', condaPackages: ['vault=2.0.1=hfc2019e_0'] };
@@ -185,7 +188,7 @@ export const QUICK_SERVERS: readonly ServerSource[] = [
   AIOSMTPD,
   RCLONE,
   PYFTPDLIB,
-  CHROMIUM,
+  ...(CHROMIUM ? [CHROMIUM] : []),
 ];
 
 /** The servers for `.ci/run`. A test that needs any other server is a nightly test. */
@@ -291,6 +294,12 @@ export async function findServer(
     () => program,
     () => undefined,
   );
+}
+
+/** Returns the path of a program on the PATH. This is for arm64, where some of the pinned programs do not run. */
+export function findHostProgram(name: string): string | undefined {
+  const directories = (process.env.PATH ?? '').split(':');
+  return directories.map((directory) => join(directory, name)).find((path) => existsSync(path));
 }
 
 /** Returns the path of the program. If it is not installed, the error says how to install it. */

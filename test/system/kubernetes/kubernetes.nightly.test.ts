@@ -227,6 +227,42 @@ itConcurrent(
 );
 
 itConcurrent(
+  "lets Vault's next pod become ready after the release of its sidecar is uninstalled",
+  async () => {
+    const image = 'hashicorp/vault:sidecar';
+    await kubernetes.addImage({ name: image, program: await serverBinary(VAULT) });
+    const namespace = 'uninstall';
+    const servers = new ServerSet(kubernetes, { name: 'vault', namespace, image, replicas: 1, hasTls: true });
+    const operator = new Operator(platform, namespace, servers);
+    await operator.prepare();
+    const role = { bound_service_account_names: 'vault' };
+    await servers.requestLeader('PUT', 'auth/kubernetes/role/vault-snapshotd', role);
+    const sidecar = { mode: 'sidecar', config: { addr: null } };
+    await servers.install(serverValuesIn(await operator.install('vault-snapshotd', 'values.yaml', sidecar)));
+    const replacePod = async () => {
+      await operator.kubectl('delete', 'pod', 'vault-0');
+      await servers.unseal();
+    };
+
+    // A container that keeps exiting is ready for a moment, too, so first make sure that the sidecar works.
+    await kubernetes.helm('uninstall', 'vault-snapshotd', '--namespace', namespace, '--wait');
+    await replacePod();
+    await until('a snapshot from the sidecar', async () => (await operator.snapshots()).length > 0);
+    await operator.kubectl('wait', 'pod/vault-0', '--for=condition=Ready', '--timeout=180s');
+
+    // Without the Secret that Helm has kept, Vault still starts, but its pod is not ready, as the guide warns.
+    await operator.kubectl('delete', 'secret', 'vault-snapshotd');
+    await replacePod();
+    expect(await operator.readSecret()).toBe('right');
+    const readiness = '--output=jsonpath={range .status.containerStatuses[*]}{.name}={.ready} {end}';
+    await until('only the sidecar to be unready', async () =>
+      (await operator.kubectl('get', 'pod/vault-0', readiness)).includes('vault=true vault-snapshotd=false'),
+    );
+  },
+  TIMEOUT_MS,
+);
+
+itConcurrent(
   'reads the canary in the scheduled drill of Vault 2 with auto-unseal, after a cron job has taken the snapshot',
   async () => {
     const image = 'hashicorp/vault:2.0';

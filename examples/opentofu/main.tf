@@ -1,6 +1,7 @@
 # Creates a bucket, an IAM user for the daemon, and the daemon's policy and AppRole in Vault.
 # The bucket keeps each snapshot for 14 days, even if an attacker with that user's key deletes it.
-# Change the values in "locals". This file also works with Terraform.
+# Change the values in "locals", and name a bucket that does not exist yet. This file also works with Terraform.
+# Unless AppRole is already enabled, first run: vault auth enable approle
 terraform {
   required_providers {
     aws   = { source = "hashicorp/aws", version = "~> 6.0" }
@@ -158,13 +159,9 @@ resource "vault_policy" "snapshots" {
   END
 }
 
-# If AppRole is already enabled, import it: tofu import vault_auth_backend.approle approle
-resource "vault_auth_backend" "approle" {
-  type = "approle"
-}
-
+# Do not manage the auth method in this file, or "tofu destroy" deletes the roles of other applications, too.
 resource "vault_approle_auth_backend_role" "snapshots" {
-  backend        = vault_auth_backend.approle.path
+  backend        = "approle"
   role_name      = "vault-snapshotd"
   token_policies = [vault_policy.snapshots.name]
   token_ttl      = 3600

@@ -82,7 +82,7 @@ describe('the OpenTofu example', () => {
     expect(example.match(/(?<=^resource ")aws_iam_\w+/gm)).toEqual(['aws_iam_user', 'aws_iam_user_policy']);
   });
 
-  it('creates a bucket with object lock and an AppRole with the documented policy', async () => {
+  it('creates a locked bucket and an AppRole with the documented policy, and destroys no other role', async () => {
     const [minio, vault] = await Promise.all([startMinio(), startVault()]);
     onTestFinished(() => minio.stop());
     onTestFinished(() => removeVault(vault));
@@ -94,6 +94,8 @@ describe('the OpenTofu example', () => {
       VAULT_TOKEN: vault.rootToken,
     });
     await writeFile(join(directory, 'override.tf'), OVERRIDE);
+    await vault.write('sys/auth/approle', { type: 'approle' });
+    await vault.write('auth/approle/role/shop', { token_ttl: 60 });
     await tofu('apply', '-auto-approve', ...TARGETS.map((target) => `-target=${target}.snapshots`));
 
     const resources = JSON.parse(await tofu('show', '-json')).values.root_module.resources as readonly {
@@ -111,5 +113,10 @@ describe('the OpenTofu example', () => {
     onTestFinished(() => admin.destroy());
     const lock = await admin.send(new GetObjectLockConfigurationCommand({ Bucket: 'acme-vault-snapshots' }));
     expect(lock.ObjectLockConfiguration?.Rule?.DefaultRetention).toEqual({ Mode: 'GOVERNANCE', Days: 14 });
+
+    // MinIO refuses to suspend the versioning of a locked bucket.
+    await tofu('destroy', '-auto-approve', '-exclude=aws_s3_bucket_versioning.snapshots');
+    const { json } = await vault.request('GET', 'auth/approle/role?list=true', undefined, vault.rootToken);
+    expect(json.data).toEqual({ keys: ['shop'] });
   });
 });

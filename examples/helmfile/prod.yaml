@@ -20,7 +20,7 @@ drill:
   # Set the memory limit to five times the size of the snapshot.
   memory: 5Gi
 
-# The watcher reads its heartbeat URL from the key "ping-address" of the Secret "vault-snapshotd-watch". Create that first.
+# The watcher reads its heartbeat URL from the key "ping-address" of the Secret "watcher". Create that first.
 watch:
   kubeContext: monitoring
   # This role needs the permissions in docs/policies/s3-read-only.json, and kms:Decrypt if the bucket has a KMS key.

@@ -102,7 +102,7 @@ function expectedSecrets(): Secrets {
   return {
     // Crossplane's provider writes these keys for a bucket.
     [spec.writeConnectionSecretToRef.name]: { id: metadata.name, region: spec.forProvider.region },
-    'vault-snapshotd-watch': { 'ping-address': 'https://ping.test/1' },
+    watcher: { 'ping-address': 'https://ping.test/1' },
     'drill-login': { 'role-id': 'role', 'secret-id': 'secret' },
   };
 }

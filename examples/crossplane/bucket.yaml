@@ -1,12 +1,13 @@
 # A private bucket that keeps each object for 14 days, even if an attacker with the daemon's role deletes it.
 # Change the name and the region. "retain" in values.yaml must keep snapshots at least as long as they are locked.
+# Do not name a bucket that has other data: Crossplane would adopt it, and replace its lifecycle rules and its key.
 apiVersion: s3.aws.m.upbound.io/v1beta1
 kind: Bucket
 metadata:
   name: acme-vault-snapshots
   namespace: vault
 spec:
-  # Without "Delete", the bucket stays if this resource is removed.
+  # Without "Delete", the bucket and its settings stay if these resources are removed.
   managementPolicies: [Observe, Create, Update, LateInitialize]
   # The chart reads the bucket's name and region from this Secret, so its pods wait until the bucket exists.
   writeConnectionSecretToRef: { name: vault-snapshots-bucket }
@@ -20,6 +21,7 @@ metadata:
   name: acme-vault-snapshots
   namespace: vault
 spec:
+  managementPolicies: [Observe, Create, Update, LateInitialize]
   forProvider:
     region: eu-central-1
     bucketRef: { name: acme-vault-snapshots }
@@ -31,6 +33,7 @@ metadata:
   name: acme-vault-snapshots
   namespace: vault
 spec:
+  managementPolicies: [Observe, Create, Update, LateInitialize]
   forProvider:
     region: eu-central-1
     bucketRef: { name: acme-vault-snapshots }
@@ -44,6 +47,7 @@ metadata:
   name: acme-vault-snapshots
   namespace: vault
 spec:
+  managementPolicies: [Observe, Create, Update, LateInitialize]
   forProvider:
     region: eu-central-1
     bucketRef: { name: acme-vault-snapshots }
@@ -67,6 +71,7 @@ metadata:
   name: acme-vault-snapshots
   namespace: vault
 spec:
+  managementPolicies: [Observe, Create, Update, LateInitialize]
   forProvider:
     region: eu-central-1
     bucketRef: { name: acme-vault-snapshots }
@@ -82,6 +87,7 @@ metadata:
   name: acme-vault-snapshots
   namespace: vault
 spec:
+  managementPolicies: [Observe, Create, Update, LateInitialize]
   forProvider:
     region: eu-central-1
     bucketRef: { name: acme-vault-snapshots }

@@ -17,6 +17,8 @@ jobs:
         with: { persist-credentials: false }
       # GitHub Pages serves a project site under /REPOSITORY/.
       - run: npm run site -- --base "/${GITHUB_REPOSITORY#*/}/"
+        env:
+          SOURCE_URL: https://github.com/${{ github.repository }}/blob/${{ github.ref_name }}
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with: { path: docs/.vitepress/dist }
 

@@ -16,6 +16,7 @@ const PHONE = 390;
 const TABLET = 768;
 const LAPTOP = 1366;
 const HEIGHT = 768;
+const REPOSITORY_URL = 'https://git.test/acme/backups';
 
 let directory: string;
 let browser: Chromium;
@@ -24,7 +25,8 @@ let url: string;
 
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), 'snap-site-'));
-  await promisify(execFile)('npm', ['run', 'site'], { cwd: ROOT });
+  const env = { ...process.env, SOURCE_URL: `${REPOSITORY_URL}/blob/main` };
+  await promisify(execFile)('npm', ['run', 'site'], { cwd: ROOT, env });
   const [port = 0] = await freePorts('127.0.0.1', 1);
   const vitepress = join(ROOT, 'node_modules/vitepress/bin/vitepress.js');
   const preview = [vitepress, 'preview', join(ROOT, 'docs'), '--port', String(port)];
@@ -137,6 +139,14 @@ describe('the layout of the documentation site', () => {
     await page.resize(width, HEIGHT);
     await page.open(`${url}docs/`);
     expect(await cutOff(page, '.VPNavBar :is(a, button)', width)).toEqual([]);
+  });
+
+  it('links to the repository, and shows a warning in a box', async () => {
+    const page = await browser.newPage();
+    await visit(page, 'docs/lost-kms.html');
+    expect(await page.evaluate("document.querySelector('.VPSocialLink').href")).toBe(REPOSITORY_URL);
+    const warning = await page.evaluate("document.querySelector('.custom-block.warning').innerText");
+    expect(warning).toMatch(/^WARNING\s+Do not restart/);
   });
 
   it('shows the current page in the sidebar, and links to its neighbors', async () => {

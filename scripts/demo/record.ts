@@ -15,6 +15,9 @@ const FIRST_LINE = 'Three OpenBao nodes';
 const LAST_LINE = 'Recovered the password.';
 const LAST_FRAME_MS = 3_000;
 const STILL_SECONDS = 3;
+/** These rows appear together, so that the screen is never almost empty. */
+const OPENING_ROWS = 12;
+const OPENING_SECONDS = 4;
 const HIDE_CURSOR = '\x1b[?25l';
 const CLEAR_SCREEN = '\x1b[2J\x1b[H';
 
@@ -37,9 +40,10 @@ function secondsToRead(line: string): number {
 function toAsciicast(lines: readonly string[]): string {
   const records: unknown[] = [{ version: 2, width: COLUMNS, height: ROWS }];
   records.push([0, 'o', `${HIDE_CURSOR}${lines.slice(-ROWS).join('\r\n')}`]);
-  let seconds = STILL_SECONDS;
-  for (const [index, line] of lines.entries()) {
-    records.push([seconds, 'o', `${index === 0 ? CLEAR_SCREEN : '\r\n'}${line}`]);
+  records.push([STILL_SECONDS, 'o', `${CLEAR_SCREEN}${lines.slice(0, OPENING_ROWS).join('\r\n')}`]);
+  let seconds = STILL_SECONDS + OPENING_SECONDS;
+  for (const line of lines.slice(OPENING_ROWS)) {
+    records.push([seconds, 'o', `\r\n${line}`]);
     seconds += secondsToRead(line);
   }
   return records.map((record) => `${JSON.stringify(record)}\n`).join('');

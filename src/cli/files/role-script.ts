@@ -1,6 +1,7 @@
 import { toShellWord } from '../../base/text/shell-word.ts';
 import { PRIVATE_DIRECTORY } from '../../configuration/service.ts';
 import type { CanaryPath } from '../../core/vault/canary.ts';
+import { renderCopyCommands } from './copy-commands.ts';
 
 interface RoleScriptInput {
   readonly url: string;
@@ -107,12 +108,19 @@ save snapshot-role-id "$role_id"
 save snapshot-secret-id "$secret_id"
 echo "Saved the role ID and a new secret ID in $directory"`;
 
+const COPY_IDS = renderCopyCommands(
+  `tar --acls -chC ${PRIVATE_DIRECTORY} \\\n  snapshot-role-id snapshot-secret-id`,
+  `tar --acls -xC ${PRIVATE_DIRECTORY}`,
+);
+
 const EXPLAIN_ROTATION = `[ -n "$old_id" ] || exit 0
 echo
 if [ "$directory" = ${PRIVATE_DIRECTORY} ]; then
-  echo '# Copy them to each other node. The daemons need no restart:'
-  echo "sudo tar --acls -chC $directory snapshot-role-id snapshot-secret-id |"
-  echo "  ssh NODE sudo tar --acls -xC $directory"
+  cat <<'END'
+# To copy them to the other nodes, fill in THIS_NODE and OTHER_NODES, and run
+# this on your workstation. The daemons need no restart:
+${COPY_IDS}
+END
 else
   echo '# Copy them to every node, for example by running your Ansible playbook.'
 fi

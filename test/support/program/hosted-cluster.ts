@@ -77,7 +77,7 @@ export async function startHostedCluster(server: ServerSource, addNode: string):
     await cp(authority.caFile, system.path('/etc/vault.d/ca.pem'));
     await cp(tls.certFile, system.path('/etc/vault.d/tls.crt'));
     await cp(tls.keyFile, system.path('/etc/vault.d/tls.key'));
-    await must('chown vault /etc/vault.d/tls.key; ln -s /usr/bin/env /usr/bin/sudo');
+    await must('chown vault /etc/vault.d/tls.key');
     await must('install -D -m 0644 /etc/vault.d/ca.pem /etc/ssl/vault-ca.pem');
     await write(
       '/etc/hosts',

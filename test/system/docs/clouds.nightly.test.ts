@@ -13,17 +13,10 @@ import { createGcsBucket, startFakeGcs } from '../../support/servers/storage/fak
 import { startMinio } from '../../support/servers/storage/minio.ts';
 import { makeBucket } from '../../support/servers/storage/s3-server.ts';
 import { GuideHost } from './guide-host.ts';
+import { usesSsh, Workstation } from './workstation.ts';
 
 const BUCKET = 'acme-vault-snapshots';
 const DIRECTORY = '/etc/vault-snapshotd';
-
-/** Stands in for ssh. This host plays `vault-2`, too, so it first loses everything that was not copied. */
-const SSH = `#!/bin/sh -e
-cat >/root/input
-[ "$1" != vault-2 ] || rm ${DIRECTORY}/*
-shift
-"$@" </root/input
-`;
 
 interface Emulator {
   /** The argument of `init` that selects the emulator. */
@@ -35,10 +28,12 @@ interface Emulator {
 }
 
 let host: GuideHost;
+let workstation: Workstation;
 
 beforeAll(async () => {
   host = await GuideHost.boot();
-  await installCommand('ssh', SSH);
+  workstation = new Workstation(host.system);
+  await workstation.addThreeNodes();
 });
 
 afterAll(() => host?.end());
@@ -60,13 +55,20 @@ it.each([
   const input = [webhook.address, ...answers].join('\n');
 
   for (const block of blocksOf(page).filter(({ notRun }) => notRun === undefined)) {
-    const commands = block.commands.replace(/ --ask \S+/, ` ${endpoint}$& <<'END'\n${input}\nEND`);
+    if (usesSsh(block.commands)) {
+      expect(await workstation.paste(block.commands)).not.toContain(secret);
+      continue;
+    }
+    const commands = block.commands
+      .replace(/ --ask \S+/, ` ${endpoint}$& <<'END'\n${input}\nEND`)
+      .replace(/^sudo \S+create-role.sh/m, 'echo "$VAULT_TOKEN" | $&');
     const { code, stdout, stderr } = await host.type({ ...block, commands });
     expect(code, `${path}:${block.line}\n${stdout}${stderr}`).toBe(0);
     expect(missingLines(block.shown, stdout), `${path}:${block.line}\n${stdout}`).toEqual([]);
     expect(stdout + stderr).not.toContain(secret);
   }
 
+  await workstation.expectCopies();
   expect(webhook.received.map(({ body }) => body)).toEqual([expect.stringContaining('test alert')]);
   expect(await host.must('vault-snapshotd status')).toContain(': all good: ');
   // With a public key, only a snapshot with a valid signature is listed as verified.

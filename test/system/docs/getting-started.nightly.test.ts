@@ -1,7 +1,6 @@
 // Follows docs/getting-started.md on three booted hosts with HashiCorp Vault, then "Upgrade" and "Uninstall" in
 // docs/installing.md. The test only answers the questions, and supplies the S3 endpoint.
 
-import { readFile, writeFile } from 'node:fs/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
 import { until } from '../../support/helpers/wait.ts';
@@ -12,6 +11,7 @@ import { VAULT } from '../../support/servers/install/binaries.ts';
 import { startMinio } from '../../support/servers/storage/minio.ts';
 import { makeBucket } from '../../support/servers/storage/s3-server.ts';
 import { installSmallPackage, PACKAGES } from '../packaging/small-packages.ts';
+import { Workstation } from './workstation.ts';
 // This import builds the program if it is out of date.
 import '../../support/program/program.ts';
 
@@ -19,12 +19,6 @@ const GUIDE = blocksOf(readRepositoryFile('docs/getting-started.md'));
 const INSTALLING = blocksOf(readRepositoryFile('docs/installing.md'));
 const JOIN = `vault operator raft join -leader-ca-cert=@/etc/vault.d/ca.pem https://vault-2.example.com:8200
 vault operator unseal`;
-/** Stands in for ssh, because the hosts have no SSH server. It queues each command with its input. */
-const SSH = `#!/bin/sh -e
-node=$1
-shift
-echo "echo '$(base64 -w0)' | base64 -d | $*" >>/tmp/ssh-$node
-`;
 
 it('leads to signed snapshots from each leader and an alert, then upgrades and uninstalls', async () => {
   const [{ nodes }, s3, webhook] = await Promise.all([
@@ -45,11 +39,11 @@ it('leads to signed snapshots from each leader and an alert, then upgrades and u
   const answers = [webhook.address, s3.accessKeyId, s3.secretAccessKey];
   await follow(first, { ...init!, commands: `${init!.commands} s3_endpoint=${s3.endpoint}` }, answers);
   const token = await first.must('echo "$VAULT_TOKEN"');
-  await follow(first, { ...createRole!, commands: `env -i PATH=/usr/bin ${createRole!.commands}` }, [token]);
-  await follow(first, copy!);
-  for (const [index, node] of nodes.entries()) {
-    if (node !== first)
-      await node.must(await readFile(first.system.path(`/tmp/ssh-vault-${index + 1}`), 'utf8'));
+  await follow(first, createRole!, [token]);
+  const workstation = new Workstation(first.system);
+  for (const [index, { system }] of nodes.entries()) await workstation.addNode(`vault-${index + 1}`, system);
+  await workstation.paste(copy!.commands);
+  for (const node of nodes) {
     await node.must(`grep '"addr": "${node.address}"' /etc/vault-snapshotd/snapshot.json`);
     await follow(node, check!);
   }
@@ -87,7 +81,6 @@ it('leads to signed snapshots from each leader and an alert, then upgrades and u
 
 async function prepare({ system, must }: HostedNode, name: string): Promise<void> {
   await installSmallPackage(system);
-  await writeFile(system.path('/usr/bin/ssh'), SSH, { mode: 0o755 });
   await must(`hostname ${name}
     install -D -m 0644 /etc/vault.d/ca.pem /etc/ssl/vault-ca.pem
     cp ${PACKAGES}/*.deb /root`);

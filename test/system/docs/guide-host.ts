@@ -25,13 +25,13 @@ const DOCUMENTED_ADDRESS = '127.0.0.1:8200';
 /** A booted Debian with the package installed, and a real Vault with TLS. */
 export class GuideHost {
   readonly vault: VaultNode;
-  readonly #system: BootedSystemd;
+  readonly system: BootedSystemd;
   readonly #authority: Authority;
   readonly #directory: string;
 
   private constructor(vault: VaultNode, system: BootedSystemd, authority: Authority, directory: string) {
     this.vault = vault;
-    this.#system = system;
+    this.system = system;
     this.#authority = authority;
     this.#directory = directory;
   }
@@ -51,14 +51,14 @@ export class GuideHost {
   }
 
   async end(): Promise<void> {
-    await Promise.all([this.#system.end(), removeVault(this.vault)]);
+    await Promise.all([this.system.end(), removeVault(this.vault)]);
     await rm(this.#directory, { recursive: true });
   }
 
   /** Restores the state after the installation: no configuration, no daemon, no snapshots. */
   async reset(): Promise<void> {
     const { vault } = this;
-    for (const unit of [UNIT, ...OLD_AGENTS]) await this.#system.run('systemctl', 'disable', '--now', unit);
+    for (const unit of [UNIT, ...OLD_AGENTS]) await this.system.run('systemctl', 'disable', '--now', unit);
     for (const unit of OLD_AGENTS)
       await rm(this.path(`/etc/systemd/system/${unit}.service`), { force: true });
     await this.must(
@@ -119,9 +119,9 @@ export class GuideHost {
 
   /** Calls `work` while the rpm is installed. Debian has no rpm, so this uses the one of the test host. */
   async withRpm(work: () => Promise<void>): Promise<void> {
-    await this.#system.rpm('--install', this.path(join(PACKAGES, '*.rpm')));
+    await this.system.rpm('--install', this.path(join(PACKAGES, '*.rpm')));
     await work();
-    await this.#system.rpm('--erase', UNIT);
+    await this.system.rpm('--erase', UNIT);
   }
 
   async write(path: string, text: string): Promise<void> {
@@ -147,7 +147,7 @@ export class GuideHost {
 
   /** Returns where this file is on the test host. */
   path(absolute: string): string {
-    return this.#system.path(absolute);
+    return this.system.path(absolute);
   }
 
   async #sh(commands: string): Promise<ShellResult> {
@@ -158,7 +158,7 @@ export class GuideHost {
       'VAULT_CACERT=/etc/vault.d/ca.pem',
       `VAULT_TOKEN=${rootToken}`,
     ];
-    return await this.#system.run(
+    return await this.system.run(
       'env',
       '--chdir=/root',
       ...env,
@@ -173,9 +173,9 @@ export class GuideHost {
   }
 
   async #install(): Promise<void> {
-    await installSmallPackage(this.#system);
+    await installSmallPackage(this.system);
     await cp(await serverBinary(TESTED_SERVER), this.path('/usr/bin/vault'));
     await cp('/usr/bin/restic', this.path('/usr/bin/restic'));
-    await this.must('ln -s /usr/bin/env /usr/bin/sudo; useradd --system --no-create-home vault');
+    await this.must('useradd --system --no-create-home vault');
   }
 }

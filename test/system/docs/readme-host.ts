@@ -20,23 +20,17 @@ export const ALERTS_FILE = '/srv/alerts';
 const USER = 'engineer';
 const CHECKOUT = `/home/${USER}/vault-snapshotd`;
 
-const VAULT_CONFIG = `storage "raft" {
+const renderVaultConfig = (address: string) => `storage "raft" {
   path = "/opt/vault/data"
 }
 listener "tcp" {
-  address = "127.0.0.1:8200"
+  address = "0.0.0.0:8200"
   tls_cert_file = "/opt/vault/tls.crt"
   tls_key_file = "/opt/vault/tls.key"
 }
-api_addr = "https://127.0.0.1:8200"
-cluster_addr = "https://127.0.0.1:8201"
+api_addr = "https://${address}:8200"
+cluster_addr = "https://${address}:8201"
 disable_mlock = true
-`;
-
-/** The minimal Debian has no sudo. Like the real one, this script drops the caller's environment. */
-const SUDO = `#!/bin/sh
-case $1 in --preserve-env=*) kept=$(env | grep "^\${1#*=}="); shift ;; esac
-exec /usr/lib/setpriv-as-root --reuid=0 --regid=0 --clear-groups env -i PATH=/usr/sbin:/usr/bin $kept "$@"
 `;
 
 /** Handles one HTTP request on stdin. */
@@ -55,21 +49,47 @@ printf 'HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\nConnection: close\\r\\n\\r\\
  */
 export class ReadmeHost {
   readonly system: BootedSystemd;
+  /** The IP address at which other nodes reach this one. */
+  readonly address: string;
   /** As many keys as it takes to unseal Vault. */
   unsealKeys: readonly string[] = [];
   #token = '';
 
-  private constructor(system: BootedSystemd) {
+  private constructor(system: BootedSystemd, address: string) {
+    this.address = address;
     this.system = system;
   }
 
   /** Boots the host, by default without a working Node. It ends with the current test. */
   static async boot(node = '/bin/false'): Promise<ReadmeHost> {
+    const host = await ReadmeHost.#bootEmpty(node, '127.0.0.1');
+    await host.#startServers(await Authority.create(await scratchDirectory()));
+    await host.#initializeVault();
+    return host;
+  }
+
+  /** Boots a leader and a standby. */
+  static async bootCluster(): Promise<readonly [ReadmeHost, ReadmeHost]> {
+    const boot = (address: string) => ReadmeHost.#bootEmpty('/bin/false', address);
+    const hosts = await Promise.all([boot('192.0.2.1'), boot('192.0.2.2')]);
+    const [leader, standby] = hosts;
+    await leader.system.connectTo(standby.system);
+    for (const { system, address } of hosts)
+      await system.must('sh', '-ec', `ip address add ${address}/24 dev eth0; ip link set eth0 up`);
+    const authority = await Authority.create(await scratchDirectory());
+    await leader.#startServers(authority);
+    await Promise.all([leader.#initializeVault(), standby.#startVault(authority), standby.#startWebhook()]);
+    await standby.must(`vault operator raft join -leader-ca-cert=@${CA_FILE} https://${leader.address}:8200`);
+    await standby.#unsealVault(leader.unsealKeys, leader.#token);
+    return hosts;
+  }
+
+  static async #bootEmpty(node: string, address: string): Promise<ReadmeHost> {
     const system = await BootedSystemd.boot(node, { hasOwnNetwork: true });
     onTestFinished(() => system.end());
-    const host = new ReadmeHost(system);
+    await writeFile(system.path('/etc/hosts'), '127.0.0.1 localhost vault-1.example.com\n');
+    const host = new ReadmeHost(system, address);
     await host.#addUser();
-    await Promise.all([host.#startVault(), host.#startS3(), host.#startWebhook()]);
     return host;
   }
 
@@ -110,30 +130,40 @@ export class ReadmeHost {
     const { system } = this;
     await system.must('useradd', '--create-home', USER);
     await mkdir(system.path(CHECKOUT));
-    await system.must('install', '-m', '4750', '-g', USER, '/usr/bin/setpriv', '/usr/lib/setpriv-as-root');
-    await writeFile(system.path('/usr/bin/sudo'), SUDO, { mode: 0o755 });
+    // Most commands run without a terminal. The login in workstation.ts is the one that needs a password.
+    await writeFile(system.path(`/etc/sudoers.d/${USER}`), `${USER} ALL=(ALL) NOPASSWD: ALL\n`);
   }
 
-  /** Starts and unseals Vault. As with HashiCorp's package, the user `vault` owns /etc/vault.d. */
-  async #startVault(): Promise<void> {
-    const { system } = this;
-    const authority = await Authority.create(await scratchDirectory());
-    const { certFile, keyFile } = await authority.issue('vault', {
+  async #startServers(authority: Authority): Promise<void> {
+    await Promise.all([this.#startVault(authority), this.#startS3(), this.#startWebhook()]);
+  }
+
+  /** Starts Vault. As with HashiCorp's package, the user `vault` owns /etc/vault.d. */
+  async #startVault(authority: Authority): Promise<void> {
+    const { system, address } = this;
+    const { certFile, keyFile } = await authority.issue(address, {
       usage: 'server',
-      names: ['IP:127.0.0.1'],
+      names: ['IP:127.0.0.1', `IP:${address}`, 'DNS:vault-1.example.com'],
     });
     await system.must('sh', '-ec', 'useradd --system vault; mkdir -p /etc/vault.d /etc/ssl /opt/vault/data');
     await cp(await serverBinary(VAULT), system.path('/usr/bin/vault'));
     await cp(authority.caFile, system.path(CA_FILE));
     await cp(certFile, system.path('/opt/vault/tls.crt'));
     await cp(keyFile, system.path('/opt/vault/tls.key'));
-    await writeFile(system.path('/etc/vault.d/vault.hcl'), VAULT_CONFIG);
+    await writeFile(system.path('/etc/vault.d/vault.hcl'), renderVaultConfig(address));
     await system.must('chown', '-R', 'vault:', '/etc/vault.d', '/opt/vault');
     const server = ['vault', 'server', '-config=/etc/vault.d/vault.hcl'];
     await system.must('systemd-run', '--unit=vault', '--uid=vault', '--service-type=notify', ...server);
+  }
+
+  async #initializeVault(): Promise<void> {
     const keys = JSON.parse(await this.must('vault operator init -format=json'));
-    this.#token = keys.root_token;
-    this.unsealKeys = keys.unseal_keys_b64.slice(0, keys.unseal_threshold);
+    await this.#unsealVault(keys.unseal_keys_b64.slice(0, keys.unseal_threshold), keys.root_token);
+  }
+
+  async #unsealVault(unsealKeys: readonly string[], token: string): Promise<void> {
+    this.#token = token;
+    this.unsealKeys = unsealKeys;
     for (const key of this.unsealKeys) await this.must(`vault operator unseal ${key}`);
     await until('Vault to become active', () => this.must('vault policy list'));
   }
@@ -156,7 +186,6 @@ export class ReadmeHost {
   async #startS3(): Promise<void> {
     const { system } = this;
     await cp(await serverBinary(MINIO), system.path('/usr/bin/minio'));
-    await writeFile(system.path('/etc/hosts'), '127.0.0.1 localhost\n');
     // MinIO treats an empty directory as a bucket.
     await mkdir(system.path(`/srv/s3/${BUCKET}`), { recursive: true });
     const env = [

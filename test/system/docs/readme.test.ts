@@ -1,5 +1,5 @@
-// Follows "Run it on your cluster" in the README word by word. The test only fills in the placeholders,
-// answers the questions, and supplies the S3 endpoint.
+// Follows the README word by word, and the setup in docs/getting-started.md. The tests only fill in the
+// placeholders, answer the questions, and supply the S3 endpoint.
 
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -19,63 +19,72 @@ import {
   S3_KEYS,
   WEBHOOK_URL,
 } from './readme-host.ts';
+import { Workstation } from './workstation.ts';
 
 const README = readFileSync(join(ROOT, 'README.md'), 'utf8');
 const RECOVERY_POLICY = `path "secret/data/team/db" { capabilities = ["create", "read", "update"] }
 path "secret/metadata/team/db" { capabilities = ["create", "read", "update"] }`;
 
-const [INSTALL, GENERATE, COPY, ...CHECK_AND_START] = blocksOf(README).filter(
-  ({ notRun }) => notRun === undefined,
-);
+const GUIDE = blocksOf(readFileSync(join(ROOT, 'docs/getting-started.md'), 'utf8'));
+const [INSTALL, CREATE_ROLE, CONFIGURE, START, ON_LEADER, ON_STANDBY, REMOVE, INIT, ...OTHER_BLOCKS] =
+  blocksOf(README).filter(({ notRun }) => notRun === undefined);
 const [BUILD = '', ...INSTALL_COMMANDS] = INSTALL!.commands.split('\n');
 const PLACEHOLDERS = {
   '<CA file>': CA_FILE,
   '<bucket>': BUCKET,
   '<region>': 'eu-central-1',
-  '<node>': 'vault-2',
 };
+const SMALLEST_CONFIG = '/etc/vault.d/snapshot.json';
+const RUN_DONE = 'sudo journalctl --unit vault-snapshotd --grep event=run_done';
 
-/** Stands in for ssh. This host plays the other node, too, so it first loses everything that `init` has written. */
-const SSH = `#!/bin/sh -e
-cat >/tmp/input
-sudo rm -r /etc/vault-snapshotd
-sudo install -d -m 0700 /etc/vault-snapshotd
-shift
-"$@" </tmp/input
-`;
-
-// The README allows building on another host. The booted one has neither npm nor a network.
+// The guide allows building on another host. The booted one has neither npm nor a network.
 beforeAll(async () => void (await promisify(execFile)('sh', ['-c', BUILD], { cwd: ROOT })));
 
-it('leads from a clone to a healthy daemon that logs no warnings', async () => {
+it('leads from the smallest setup on two nodes to a recovered secret, and on to init', async () => {
+  expect(OTHER_BLOCKS).toEqual([]);
+  const nodes = await ReadmeHost.bootCluster();
+  const [leader, standby] = nodes;
+  await Promise.all(nodes.map(install));
+  const ids = readIds(await follow(leader, CREATE_ROLE!));
+  for (const node of nodes) {
+    await configure(node, ids);
+    await follow(node, START!);
+  }
+  await leader.must("sudo sh -c 'ls /var/backups/vault-snapshotd/*.snap'");
+  expect(missingLines(ON_STANDBY!.shown, await follow(leader, ON_LEADER!))).toHaveLength(1);
+  expect(missingLines(ON_LEADER!.shown, await follow(standby, ON_STANDBY!))).toHaveLength(1);
+  await leader.must('vault secrets enable -path=secret kv-v2');
+  await expectRecoveryToWork(leader);
+  await expectTokenFileToWork(leader);
+
+  for (const node of nodes) await follow(node, REMOVE!);
+  await expectStepsOfInitToWork(leader, standby);
+  for (const node of nodes) await expectNoWarnings(node);
+});
+
+it('leads from a clone to a healthy daemon that logs no warnings, with the guide', async () => {
   const host = await bootAndInstall();
   // This needs a host without any configuration. A recovery needs no daemon, so its fix is not `init`.
   expect(await host.must('sudo vault-snapshotd diff 1d 2>&1 || true')).toMatch(
     /fix: put back your saved copy of \/etc\/vault-snapshotd .*disaster-recovery.* to \S+\/recovery\.json/,
   );
 
+  const [, init, createRole, copy, check, start, verify] = GUIDE;
+  await answerInit(host, init!.commands);
   const token = await host.must('printf %s "$VAULT_TOKEN"');
-  const terminal = host.openTerminal(`set -e; umask 077; ${fill(GENERATE!.commands)}`);
-  const answers = {
-    'Webhook URL': WEBHOOK_URL,
-    'S3 access key ID': S3_KEYS.id,
-    'S3 secret access key': S3_KEYS.secret,
-    'Your Vault token: ': token,
-  };
-  for (const [question, answer] of Object.entries(answers)) {
-    await terminal.until(question);
-    terminal.type(`${answer}\n`);
-  }
-  expect(await terminal.ended, terminal.screen).toBe(0);
-  for (const answer of Object.values(answers)) expect(terminal.screen).not.toContain(answer);
-  await host.must(`echo ${S3_ENDPOINT} | sudo tee -a /etc/vault-snapshotd/snapshot.env`);
-  await writeFile(host.system.path('/usr/bin/ssh'), SSH, { mode: 0o755 });
-  for (const block of [COPY!, ...CHECK_AND_START]) await follow(host, block);
+  await answer(host, createRole!.commands, { 'Your Vault token: ': token });
+  const workstation = new Workstation(host.system);
+  await workstation.addThreeNodes();
+  await workstation.paste(copy!.commands);
+  await host.must('sudo grep https://vault-3.example.com:8200 /nodes/vault-3/snapshot.json');
+  await workstation.expectCopies('snapshot-* snapshot.env create-role.sh');
+  for (const block of [check!, start!, verify!]) await follow(host, block);
+  await takeSecondSnapshot(host);
   expect(await host.must(`sudo cat ${ALERTS_FILE}`)).toMatch(/^POST \/secret-hook [^\n]*test alert[^\n]*\n$/);
   expect(await host.must('sudo stat -c "%U:%G %a" /etc/vault-snapshotd/snapshot.env')).toBe(
     'root:vault-snapshotd 640\n',
   );
-  await expectRotationToWork(host, token);
+  await expectRotationToWork(host, workstation, token);
 
   const checked = await host.must('sudo vault-snapshotd check');
   expect(checked).toMatch(/^signatures +ok +the signing key matches/m);
@@ -114,7 +123,8 @@ it('runs a hand-written configuration, and recommends a safer place for it', asy
   await addVariables(host, '/etc/vault.d');
   const checked = await host.must(findCommands('moving-over.md', 'chgrp -h'));
   expect(checked).toContain('fix: move the configuration to /etc/vault-snapshotd');
-  for (const block of CHECK_AND_START) await follow(host, block);
+  await host.must('sudo vault-snapshotd check --send-alert && sudo systemctl enable --now vault-snapshotd');
+  await takeSecondSnapshot(host);
   const [{ name }] = JSON.parse(await host.must('sudo vault-snapshotd list --json')).rows;
   await host.must(`sudo ls /var/backups/vault-snapshotd/${name} /srv/s3/${BUCKET}/raft_snapshots/${name}`);
   expect((await host.type('vault-snapshotd list')).stderr).toContain('run this command with sudo');
@@ -142,9 +152,99 @@ it('runs a hand-written configuration, and recommends a safer place for it', asy
 
 async function bootAndInstall(): Promise<ReadmeHost> {
   const host = await ReadmeHost.boot();
+  await install(host);
+  return host;
+}
+
+async function install(host: ReadmeHost): Promise<void> {
   await host.copyCheckout();
   await host.must(INSTALL_COMMANDS.join('\n'));
-  return host;
+}
+
+/** Installs the example, which must be what the README shows, and fills it in with sed as the editor. */
+async function configure(host: ReadmeHost, ids: ReturnType<typeof readIds>): Promise<void> {
+  const edits = Object.entries({ ...PLACEHOLDERS, ...ids }).map(([name, value]) => `s|${name}|${value}|`);
+  await writeFile(host.system.path('/tmp/edits'), edits.join('\n'));
+  await host.must(`export EDITOR='sed -i -f /tmp/edits'\n${CONFIGURE!.commands}`);
+  const [, example = ''] = /```json\n(.*?)```/s.exec(README) ?? [];
+  expect(await host.must(`sudo cat ${SMALLEST_CONFIG}`)).toBe(fill(example, { ...PLACEHOLDERS, ...ids }));
+  expect(await host.must(`stat -c '%U %a' /etc/vault.d ${SMALLEST_CONFIG}`)).toBe('vault 755\nroot 640\n');
+}
+
+/** Replaces the AppRole with the README's `token_path`, for both `--once` and the service. */
+async function expectTokenFileToWork(host: ReadmeHost): Promise<void> {
+  const [setting, path] = /"token_path": "(.*?)"/.exec(README) ?? [];
+  await host.must(`sudo systemctl stop vault-snapshotd
+    vault token create -policy=vault-snapshotd -period=1h -field=token |
+      sudo install -D -m 0640 -g vault-snapshotd /dev/stdin ${path}
+    sudo sed -i '/"role_id"/d; s|"secret_id".*|${setting},|' ${SMALLEST_CONFIG}`);
+  for (const block of [START!, ON_LEADER!]) await follow(host, block);
+  expect(await host.must('sudo vault-snapshotd check')).toMatch(/^auth method +ok +token/m);
+}
+
+/** Runs the README's `init`, and then each step that it prints below its files. */
+async function expectStepsOfInitToWork(leader: ReadmeHost, standby: ReadmeHost): Promise<void> {
+  const login = await leader.must('export -p | grep VAULT_');
+  const printed = await answerInit(leader, login + fill(INIT!.commands));
+  const [files, createRole, copy, start, ...rest] = printed.slice(printed.indexOf('FILES')).split('\n\n');
+  expect(files).toContain('/etc/vault-snapshotd/snapshot.json');
+  expect(rest).toEqual([]);
+  await answer(leader, createRole!, { 'Your Vault token: ': await leader.must('printf %s "$VAULT_TOKEN"') });
+
+  const workstation = new Workstation(leader.system);
+  await workstation.addNode('vault-1');
+  await workstation.addNode('vault-2', standby.system, standby.address);
+  // An operator who cancels at either prompt leaves no archive behind.
+  for (const prompt of [1, 2]) await workstation.paste(fillNodes(copy!, 'vault-2'), prompt);
+  expect(await standby.must('sudo ls /etc/vault-snapshotd')).toBe('');
+  await workstation.paste(fillNodes(copy!, 'vault-2'));
+
+  for (const node of [leader, standby]) await node.must(start!);
+  await leader.must('sudo vault-snapshotd snapshot');
+  expect(await standby.must('sudo vault-snapshotd verify')).toMatch(/ aws +intact /);
+  expect(await leader.must('sudo vault-snapshotd status')).toContain(': all good: ');
+  for (const node of [leader, standby])
+    expect(await node.must(`sudo cat ${ALERTS_FILE}`)).toMatch(/^[^\n]*test alert[^\n]*\n$/);
+}
+
+/** Answers the questions of `init`, adds the S3 endpoint, and returns the output. */
+async function answerInit(host: ReadmeHost, commands: string): Promise<string> {
+  const output = await answer(host, commands, {
+    'Webhook URL': WEBHOOK_URL,
+    'S3 access key ID': S3_KEYS.id,
+    'S3 secret access key': S3_KEYS.secret,
+  });
+  const endpoint = S3_ENDPOINT.replace('127.0.0.1', host.address);
+  await host.must(`echo ${endpoint} | sudo tee -a /etc/vault-snapshotd/snapshot.env`);
+  return output;
+}
+
+/** Runs the commands in a terminal with a strict umask, and returns the output, which must show no answer. */
+async function answer(host: ReadmeHost, commands: string, answers: Record<string, string>): Promise<string> {
+  const terminal = host.openTerminal(`set -e; umask 077\n${commands}`);
+  for (const [question, secret] of Object.entries(answers)) {
+    await terminal.until(question);
+    terminal.type(`${secret}\n`);
+  }
+  expect(await terminal.ended, terminal.screen).toBe(0);
+  for (const secret of Object.values(answers)) expect(terminal.screen).not.toContain(secret);
+  return terminal.lines.join('\n');
+}
+
+async function takeSecondSnapshot(host: ReadmeHost): Promise<void> {
+  await until('the first snapshot', () => host.must(RUN_DONE));
+  await host.must('sudo vault-snapshotd snapshot && sudo vault-snapshotd verify');
+}
+
+function fillNodes(commands: string, otherNodes: string): string {
+  return commands.replaceAll('THIS_NODE', 'vault-1').replaceAll('OTHER_NODES', otherNodes);
+}
+
+function readIds(printed: string) {
+  return {
+    '<role ID>': /^role_id +(\S+)$/m.exec(printed)?.[1],
+    '<secret ID>': /^secret_id +(\S+)$/m.exec(printed)?.[1],
+  };
 }
 
 function fill(text: string, values: Record<string, string | undefined> = PLACEHOLDERS): string {
@@ -164,7 +264,11 @@ async function expectNoWarnings(host: ReadmeHost): Promise<void> {
 }
 
 /** Follows the guide and the commands that the script prints. The file keeps its owner, mode and ACL. */
-async function expectRotationToWork(host: ReadmeHost, token: string): Promise<void> {
+async function expectRotationToWork(
+  host: ReadmeHost,
+  workstation: Workstation,
+  token: string,
+): Promise<void> {
   const file = '/etc/vault-snapshotd/snapshot-secret-id';
   await host.must(`sudo chown vault-snapshotd:root ${file}`);
   await host.must(`echo 'a+ ${file} - - - - u:nobody:r' | sudo systemd-tmpfiles --create -`);
@@ -172,11 +276,11 @@ async function expectRotationToWork(host: ReadmeHost, token: string): Promise<vo
   expect(await host.must(attributes)).toBe('-rw-r-----+ 1 vault-snapshotd root\n');
 
   const printed = await host.must(`echo ${token} | ${findCommands('secrets.md', '--rotate')}`);
-  await writeFile(
-    host.system.path('/usr/bin/ssh'),
-    `#!/bin/sh -e\ncat >/tmp/input\nshift\n"$@" </tmp/input\n`,
-  );
-  await host.must(printed.slice(printed.indexOf('#')));
+  const [, copy, ...otherSteps] = printed.split('\n\n');
+  await workstation.paste(fillNodes(copy!, 'vault-2 vault-3'));
+  expect(await host.must('sudo ls -l /nodes/vault-2/snapshot-secret-id')).toContain('-rw-r-----+');
+  await workstation.expectCopies('snapshot-*-id');
+  await host.must(otherSteps.join('\n'));
 
   expect(printed).toContain('secret-id-accessor/destroy');
   expect(await host.must(`sudo cat ${file}`)).not.toBe(oldId);
@@ -227,7 +331,8 @@ async function expectRecoveryToWork(host: ReadmeHost): Promise<void> {
   await terminal.until('[y/N] ');
   terminal.type('y\n');
   expect(await terminal.ended, terminal.screen).toBe(0);
-  expect(missingLines(shown, terminal.screen), terminal.screen).toEqual([]);
+  const screen = terminal.screen.replaceAll('vault-1.example.com', '127.0.0.1');
+  expect(missingLines(shown, screen), screen).toEqual([]);
   expect(await host.must('vault kv get -field=password secret/team/db')).toBe('old');
   expect(await host.must('sudo vault-snapshotd check')).not.toContain('recoveries will refuse');
 }
@@ -272,11 +377,7 @@ async function follow(host: ReadmeHost, { commands, when, shown }: Block): Promi
 
 /** Writes the configuration in docs/moving-over.md as an editor would, with the IDs that Vault has printed. */
 async function writeConfiguration({ system }: ReadmeHost, printed: string): Promise<void> {
-  const values = {
-    ...PLACEHOLDERS,
-    '<role ID>': /^role_id +(\S+)$/m.exec(printed)?.[1],
-    '<secret ID>': /^secret_id +(\S+)$/m.exec(printed)?.[1],
-  };
+  const values = { ...PLACEHOLDERS, ...readIds(printed) };
   const guide = readFileSync(join(ROOT, 'docs/moving-over.md'), 'utf8');
   const [, path = '', example = ''] = /the daemon reads `(\S+)`.*?```json\n(.*?)```/s.exec(guide) ?? [];
   await writeFile(system.path(path), fill(example, values), { mode: 0o644 });

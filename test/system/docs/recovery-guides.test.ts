@@ -8,6 +8,7 @@ import { blocksOf, missingLines } from '../../support/repository/docs-blocks.ts'
 import { readRepositoryFile } from '../../support/repository/root.ts';
 import { installSmallPackage } from '../packaging/small-packages.ts';
 import { BUCKET, CA_FILE, ReadmeHost, S3_ENDPOINT, S3_KEYS } from './readme-host.ts';
+import { Workstation } from './workstation.ts';
 // This import builds the program if it is out of date.
 import '../../support/program/program.ts';
 
@@ -88,9 +89,10 @@ it('prepares a host without the daemon, and drills there by hand and with the ti
 
   // This host also plays the host for drills, so the node's files move to where only "ssh" finds them.
   const { public_key } = JSON.parse(await host.must(`sudo cat ${DIRECTORY}/snapshot.json`));
-  await host.must(`sudo mv ${DIRECTORY} /srv/node && sudo rm -rf /var/lib/vault-snapshotd`);
-  const ssh = `#!/bin/sh\nshift\n$(echo "$*" | sed s,${DIRECTORY},/srv/node,)\n`;
-  await writeFile(host.system.path('/usr/bin/ssh'), ssh, { mode: 0o755 });
+  const workstation = new Workstation(host.system);
+  await workstation.addNode('drill-1');
+  await workstation.addViewOfHost('vault-1');
+  await host.must(`sudo sh -ec 'mv ${DIRECTORY}/* /nodes/vault-1; rm -rf /var/lib/vault-snapshotd'`);
   const fill = {
     'vault.example.com': '127.0.0.1',
     '<CA file>': CA_FILE,
@@ -98,7 +100,7 @@ it('prepares a host without the daemon, and drills there by hand and with the ti
     '<region>': REGION,
     '<public key>': public_key,
   };
-  await follow(PREPARE, 'ssh vault-1');
+  await workstation.paste(blocksOf(PREPARE).find(({ commands }) => commands.includes('scp'))!.commands);
   await follow(PREPARE, 'recovery.json <<', { fill });
   await writeFile(host.system.path(`${DIRECTORY}/recovery.env`), S3_VARIABLES, { mode: 0o600 });
   expect(await follow(PREPARE, 'list --config')).toContain('raft_snapshot-');

@@ -13,6 +13,7 @@ import { cacheDirectory, createOnce } from '../../support/servers/install/cache.
 import { downloadDebianPackages } from '../../support/servers/install/debian-packages.ts';
 import { installSmallPackage } from '../packaging/small-packages.ts';
 import { ALERTS_FILE, CA_FILE, ReadmeHost, WEBHOOK_URL } from './readme-host.ts';
+import { usesSsh, Workstation } from './workstation.ts';
 // This import builds the program if it is out of date.
 import '../../support/program/program.ts';
 
@@ -20,15 +21,8 @@ const CONFIG_FILE = '/etc/vault-snapshotd/snapshot.json';
 const FTPS_PASSWORD = 'the-password-of-a-test';
 const RUN_DONE = 'sudo journalctl --unit vault-snapshotd --grep event=run_done';
 
-/** OpenSSH, vsftpd, and those of their dependencies that the booted Debian lacks. */
-const SERVER_PACKAGES = [
-  ...['openssh-server', 'openssh-client', 'openssh-sftp-server', 'vsftpd', 'openssl', 'ssl-cert', 'netbase'],
-  ...['libcbor0.8', 'libedit2', 'libfido2-1', 'libncursesw6', 'libnsl2', 'libproc2-0', 'libwrap0'],
-  ...['procps', 'runit-helper', 'sensible-utils', 'ucf'],
-];
-
-/** Stands in for ssh, and runs the command on this host once all input has arrived. */
-const SSH = '#!/bin/sh -e\ncat >/tmp/input\nshift\n"$@" </tmp/input\n';
+/** vsftpd, and those of its dependencies that the booted Debian lacks. */
+const SERVER_PACKAGES = ['vsftpd', 'openssl', 'ssl-cert', 'netbase'];
 
 /** What the reader types when a command that contains this text asks. */
 const ANSWERS = {
@@ -48,8 +42,9 @@ const SETUPS = [
 ];
 
 it('leads from init to a signed snapshot and an alert, at each destination', async () => {
-  const host = await bootAndInstall();
+  const { host, workstation } = await bootAndInstall();
   await installServers(host);
+  await workstation.addNode('nas.example');
 
   for (const { text, directory } of SETUPS) {
     let output = '';
@@ -57,9 +52,10 @@ it('leads from init to a signed snapshot and an alert, at each destination', asy
       const commands = block.commands
         .replace('<fingerprint>', output.trim())
         .replace('<password file>', '/root/ftps-password');
-      output = await follow(host, { ...block, commands });
+      output = await follow(host, workstation, { ...block, commands });
     }
 
+    await workstation.expectCopies();
     expect(await host.must(`sudo cat ${ALERTS_FILE}`), directory).toContain('test alert');
     // With a public key, only a signed snapshot is listed as verified, as the guides show.
     expect(await host.must(`sudo cat ${CONFIG_FILE}`)).toContain('"public_key"');
@@ -70,7 +66,7 @@ it('leads from init to a signed snapshot and an alert, at each destination', asy
 });
 
 it('encrypts and signs the snapshots of a running daemon', async () => {
-  const host = await bootAndInstall();
+  const { host, workstation } = await bootAndInstall();
   await cp('/usr/bin/openssl', host.system.path('/usr/bin/openssl'));
   await startUnsignedDaemon(host);
 
@@ -78,7 +74,7 @@ it('encrypts and signs the snapshots of a running daemon', async () => {
   const examples = [...page.matchAll(/```json\n(.*?)```/gs)].map(([, json = '']) => JSON.parse(json));
   const [encryption, signing] = examples;
   for (const block of blocksOf(page)) {
-    const output = await follow(host, block);
+    const output = await follow(host, workstation, block);
     if (block.commands.includes('keygen'))
       await changeSettings(host, { ...encryption, encrypt: output.match(/^age1\w+/gm) });
     if (block.commands.includes('vault-snapshotd snapshot'))
@@ -88,6 +84,7 @@ it('encrypts and signs the snapshots of a running daemon', async () => {
       await changeSettings(host, { ...signing, public_key: output.split('\n')[1] });
   }
 
+  await workstation.expectCopies('snapshot-signing-key');
   const { rows } = JSON.parse(await host.must('sudo vault-snapshotd list --json'));
   expect(rows.map(({ state }: { state: string }) => state)).toEqual(['verified', 'verified', 'verified']);
 });
@@ -97,7 +94,9 @@ function sectionOf(page: string, heading: string): string {
 }
 
 /** Runs a block, answers its questions, and compares its output with the page. */
-async function follow(host: ReadmeHost, { commands, when, shown }: Block): Promise<string> {
+async function follow(host: ReadmeHost, workstation: Workstation, block: Block): Promise<string> {
+  const { commands, when, shown } = block;
+  if (usesSsh(commands)) return await workstation.paste(commands);
   if (when !== undefined) await until(when, async () => (await host.type(when)).code === 0);
   const [, answer = ''] = Object.entries(ANSWERS).find(([text]) => commands.includes(text)) ?? [];
   const output = await host.must(`printf '%s\\n' ${answer} | {\n${commands}\n}`);
@@ -105,19 +104,20 @@ async function follow(host: ReadmeHost, { commands, when, shown }: Block): Promi
   return output;
 }
 
-async function bootAndInstall(): Promise<ReadmeHost> {
+async function bootAndInstall() {
   const host = await ReadmeHost.boot();
   const { system } = host;
   // The small package needs Node. This copy comes before the host's placeholder in PATH.
   await cp(process.execPath, system.path('/usr/sbin/node'));
   await installSmallPackage(system);
-  await writeFile(system.path('/usr/sbin/ssh'), SSH, { mode: 0o755 });
   await host.must('sudo chown "$(id -un)" .');
-  return host;
+  const workstation = new Workstation(system);
+  await workstation.addThreeNodes();
+  return { host, workstation };
 }
 
 async function installServers({ system }: ReadmeHost): Promise<void> {
-  const downloads = join(cacheDirectory(), `file-server-packages-${process.arch}`);
+  const downloads = join(cacheDirectory(), `vsftpd-packages-${process.arch}`);
   const architecture = (await system.must('dpkg', '--print-architecture')).trim();
   await createOnce(downloads, async (partial) => {
     await downloadDebianPackages(architecture, SERVER_PACKAGES, partial);

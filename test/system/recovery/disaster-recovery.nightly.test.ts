@@ -158,7 +158,9 @@ async function expectBackupsToContinue(nodes: Nodes, { names }: LostCluster): Pr
 
 /** Creates the daemon's role, and returns the archive of the configuration. */
 async function createRoleAndSave(node: HostedNode): Promise<Buffer> {
-  await follow(node, step('create-role.sh'));
+  await answer(node, step('create-role.sh'), {
+    'Your Vault token: ': await node.must('echo "$VAULT_TOKEN"'),
+  });
   return await readFile(node.system.path(`/${ARCHIVE}`));
 }
 

@@ -60,7 +60,9 @@ it.each([
   await writeFile(system.path('/root/key'), key, { mode: 0o600 });
   await cp(second.system.path('/root/old.snap'), system.path('/root/old.snap'));
   const [, name] = /Cluster Name +(\S+)/.exec(await leader.must('vault status')) ?? [];
-  const output = await leader.must(`${recover} --snapshot /root/old.snap --confirm ${name} 2>&1`);
+  // Without a terminal, the command cannot ask for the token.
+  const withToken = recover.replace('sudo', 'sudo --preserve-env=VAULT_TOKEN');
+  const output = await leader.must(`${withToken} --snapshot /root/old.snap --confirm ${name} 2>&1`);
   expect(output).toMatch(/pki\/ +recovered \(was missing\)/);
   expect(output).toContain('sys/raw: is still enabled');
   const otherNode = leader === first ? third : first;

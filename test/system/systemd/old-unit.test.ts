@@ -167,7 +167,6 @@ describe('the unit of the Lucretius agent', () => {
 
     const guide = await readFile(join(ROOT, 'docs/moving-over.md'), 'utf8');
     const [replace] = blocksOf(guide.slice(guide.indexOf('### Keep the old unit')));
-    await shell('ln -sf /usr/bin/env /usr/bin/sudo');
     expect(await shell(replace!.commands)).toContain('root:vault ');
     await untilReady();
   });

@@ -64,8 +64,7 @@ it('verifies a snapshot in S3 with the watcher unit', async () => {
   const { aws_storage, name } = await storeSnapshot();
 
   const [check, start] = blocksOf(readRepositoryFile('docs/watch.md'));
-  const type = (commands: string) =>
-    system.run('env', '--chdir=/root', 'sh', '-ec', commands.replaceAll('sudo ', ''));
+  const type = (commands: string) => system.run('env', '--chdir=/root', 'sh', '-ec', commands);
   const heartbeat = await WebReceiver.start();
   const config = '/etc/vault.d/watch.json';
   const notify = { heartbeat: heartbeat.address };

@@ -13,6 +13,7 @@ const SHELL_OPERATOR =
 const FILES_WITHOUT_FIXES = [
   'src/base/text/shell-word.ts',
   'src/cli/commands/init.ts',
+  'src/cli/files/copy-commands.ts',
   'src/cli/files/role-script.ts',
   'src/cli/program.ts',
   'src/monitoring/page/page.ts',

@@ -34,6 +34,9 @@ exec unshare ${4:+"$4"} --mount --pid --fork --uts --ipc --cgroup --kill-child -
   : >"$root/usr/bin/node"
   mount --bind "$3" "$root/usr/bin/node"
   hostname booted
+  # sshd would listen on the network of this host, and sudo would look up the host name in the DNS.
+  rm "$root/etc/systemd/system/multi-user.target.wants/ssh.service"
+  echo "Defaults !fqdn" >"$root/etc/sudoers.d/no-dns"
   # systemd needs a real root with shared propagation to give services private mounts and credentials.
   cd "$root"
   pivot_root . mnt

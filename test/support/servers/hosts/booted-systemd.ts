@@ -90,6 +90,23 @@ export class BootedSystemd {
     return stdout;
   }
 
+  /** Connects two systems that have their own networks. Each gets a device `eth0`. */
+  async connectTo(other: BootedSystemd): Promise<void> {
+    const peer = ['peer', 'name', 'eth0', 'netns', other.#init];
+    await run('nsenter', [
+      '--target',
+      this.#init,
+      '--net',
+      'ip',
+      'link',
+      'add',
+      'eth0',
+      'type',
+      'veth',
+      ...peer,
+    ]);
+  }
+
   /** Runs this host's rpm on the files of the booted system. */
   async rpm(...args: readonly string[]): Promise<void> {
     // rpm needs its database directory both inside and outside the booted system. It writes to the one

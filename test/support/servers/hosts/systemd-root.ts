@@ -6,9 +6,9 @@ import { cacheDirectory, createOnce } from '../install/cache.ts';
 
 const SUITE = 'bookworm';
 
-/** Resolves with the root of a minimal Debian with systemd. */
+/** Resolves with the root of a minimal Debian with systemd, sudo and OpenSSH. */
 export async function systemdRoot(): Promise<string> {
-  return await debianRoot(['systemd', 'systemd-sysv', 'dbus', 'iproute2']);
+  return await debianRoot(['systemd', 'systemd-sysv', 'dbus', 'iproute2', 'sudo', 'openssh-server']);
 }
 
 /** Resolves with the root of a Debian that only has the required packages, like its container image. */

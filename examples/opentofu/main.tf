@@ -160,6 +160,7 @@ resource "vault_policy" "snapshots" {
 }
 
 # Do not manage the auth method in this file, or "tofu destroy" deletes the roles of other applications, too.
+# If your state already has it, first run: tofu state rm vault_auth_backend.approle
 resource "vault_approle_auth_backend_role" "snapshots" {
   backend        = "approle"
   role_name      = "vault-snapshotd"

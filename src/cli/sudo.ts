@@ -7,8 +7,11 @@ import { type Advice, RichText, type TextPart } from '../errors.ts';
 /** When root runs a command as another user, this variable passes on the result of `findSudoPrefix`. */
 export const SUDO_VARIABLE = 'VAULT_SNAPSHOTD_SUDO';
 
-/** sudo drops these variables. If one is set anyway, the operator has passed it, and the next command needs it. */
+/** sudo usually drops these variables. If one is set anyway, the next command needs it, too. */
 const CALLER_VARIABLE = /^(VAULT|BAO|AWS|AZURE|GOOGLE|INFISICAL|RESTIC|RUSTIC)_\w+$/;
+
+/** Matches the commands that manage the service, or repair the permissions of its files in one or several steps. */
+const ROOT_COMMAND = /^(sh -c ')?(systemctl|chmod|chown|chgrp|ln|cd) /;
 
 /** Returns `sudo` with its flags, or undefined if the operator has not typed it, as in the shell of `sudo -i`. */
 export function findSudoPrefix(host: Host): string | undefined {
@@ -26,7 +29,7 @@ export function addSudo(advice: Advice, prefix: string | undefined): Advice {
   const addToPart = (part: TextPart): TextPart => {
     const { type, text } = part;
     if (type !== 'command') return part;
-    if (text.startsWith('systemctl ')) return { ...part, text: `sudo ${text}` };
+    if (ROOT_COMMAND.test(text)) return { ...part, text: `sudo ${text}` };
     return /^vault-snapshotd (?!help|keygen)/.test(text) ? { ...part, text: `${prefix} ${text}` } : part;
   };
   return new RichText(advice.parts.map(addToPart));

@@ -195,7 +195,7 @@ function requireProduct({ claim }: Snapshot, product: string, options: Bootstrap
   const sourceProduct = claim?.product;
   if (sourceProduct === undefined || product === (options.product ?? sourceProduct)) return;
   throw new SnapshotError('refused', `the snapshot is from ${sourceProduct}, not from ${product}`, {
-    advice: `to switch products, test it with "drill --rehearse", then add --product ${product}`,
+    advice: advise`to switch products, test it with ${cli('drill --rehearse BINARY')}, then add --product ${product}`,
   });
 }
 

@@ -67,7 +67,7 @@ export async function withLatestIntact<Result>(
       await removeSpool(context, spool);
     }
   }
-  throw explainNoSnapshot(walk);
+  throw explainNoSnapshot(context, walk);
 }
 
 /** Downloads and verifies a copy. The caller has to remove the spool. */
@@ -116,7 +116,7 @@ export async function confirmNotReplayed(
   return { ...snapshot, forgeryCheck, doubt };
 }
 
-function explainNoSnapshot(walk: TimelineWalk): SnapshotError {
+function explainNoSnapshot({ destinations }: SelectionContext, walk: TimelineWalk): SnapshotError {
   const gaps = walk.listSkipped();
   // If a copy is in an archive tier, such as S3 Glacier, report that error first: the other copies might be
   // damaged, so the operator needs to know how to retrieve the archived copy.
@@ -133,7 +133,11 @@ function explainNoSnapshot(walk: TimelineWalk): SnapshotError {
   const when = before ? ` before ${formatTime(before)}` : '';
   const fact = snapshot ? 'no destination has this snapshot' : `no snapshot found${when}`;
   const fileHint = snapshot ? `. For a file, write ./${snapshot}` : '';
+  const hasOwnDisk = destinations.some(({ storage }) => storage.definition.isLocal);
+  const nodeHint = hasOwnDisk
+    ? '. Local snapshots stay on the node that was the leader, so try the other nodes, too'
+    : '';
   return new SnapshotError('not_found', fact, {
-    advice: advise`run ${cli('list')} to see which snapshots exist${fileHint}`,
+    advice: advise`run ${cli('list')} to see which snapshots exist${nodeHint}${fileHint}`,
   });
 }

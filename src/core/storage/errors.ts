@@ -5,6 +5,7 @@
 
 import { retryAfterMs } from '../../base/async/retry.ts';
 import { fieldOf } from '../../base/fields.ts';
+import { guideLink } from '../../base/guide.ts';
 import { explainConnectionError, toConnectionError } from '../../base/http/connection-error.ts';
 import { toOneLine } from '../../base/text/one-line.ts';
 import { type Advice, advise, type ErrorCode, SnapshotError } from '../../errors.ts';
@@ -53,8 +54,9 @@ const COMMON_MEANINGS: readonly Meaning[] = [
   {
     name: /^EROFS$/,
     code: 'storage_denied',
-    advice:
-      'add "path" to ReadWritePaths= in the systemd unit. If it worked before, run "dmesg" to check for a disk error',
+    advice: advise`create the directory for the daemon's user, and add "path" to ReadWritePaths= in the systemd unit
+      (${guideLink('docs/disk-and-file-servers.md#a-directory')}). If it worked before, run "dmesg" to check for a
+      disk error`,
   },
   { name: /^ENOTDIR$/, code: 'storage_misconfigured', advice: 'correct "path": it must be a directory' },
   { name: /^ENAMETOOLONG$/, code: 'storage_misconfigured' },

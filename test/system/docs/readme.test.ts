@@ -55,6 +55,9 @@ it('leads from the smallest setup on two nodes to a recovered secret, and on to 
   expect(missingLines(ON_LEADER!.shown, await follow(standby, ON_STANDBY!))).toHaveLength(1);
   await leader.must('vault secrets enable -path=secret kv-v2');
   await expectRecoveryToWork(leader);
+  expect((await standby.type('sudo vault-snapshotd download /root/a.snap')).stderr).toContain(
+    'try the other nodes',
+  );
   await expectTokenFileToWork(leader);
 
   for (const node of nodes) await follow(node, REMOVE!);

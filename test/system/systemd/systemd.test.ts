@@ -395,7 +395,7 @@ describe('a command that root runs', () => {
     const { code, stdout } = await fixture.system.run('vault-snapshotd', 'check');
     expect(code).toBe(78);
     expect(stdout).toContain('/etc/vault.d/secret-id: permission denied (EACCES)');
-    expect(stdout).toContain('add "path" to ReadWritePaths= in the systemd unit');
+    expect(stdout).toMatch(/create the directory .* add "path" to ReadWritePaths= in the systemd unit/);
   });
 
   it('recovers with the configuration of the service, even in a directory of another user', async () => {

@@ -397,5 +397,5 @@ VAULT_SNAPSHOTD_NOTIFY_WEBHOOK=${WEBHOOK_URL}
   const { stdout, stderr } = await host.type('sudo vault-snapshotd check');
   const [, fix] = /fix: run (.*snapshot\.env')$/m.exec(`${stdout}${stderr}`) ?? [];
   expect(fix, `${stdout}${stderr}`).toBeDefined();
-  await host.must(`sudo ${fix}`);
+  await host.must(fix!);
 }

@@ -13,6 +13,8 @@ const FLAGS = [
   '--disable-background-networking',
   '--disable-component-update',
   '--disable-sync',
+  // A host's own Chromium would still contact its vendor.
+  '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
   '--disable-dev-shm-usage',
   '--hide-scrollbars',
   '--remote-debugging-port=0',

@@ -19,7 +19,8 @@ trust=(SSL_CERT_FILE PIP_CERT NODE_EXTRA_CA_CERTS REQUESTS_CA_BUNDLE)
 make_system() {
   # The caller's temporary directory does not exist in the new system.
   local -x TMPDIR=/tmp
-  local new=$root.new packages=(python3-pip git) mirror
+  # The package netbase creates /etc/hosts.
+  local new=$root.new packages=(python3-pip git netbase) mirror
   mirror=$(grep -rhoPm1 '^URIs: \K\S+' /etc/apt/sources.list.d/debian.sources || echo http://deb.debian.org/debian)
   rm -rf "$new"
   debootstrap --variant=minbase --no-check-gpg --include=ca-certificates,procps "$release" "$new" "$mirror"

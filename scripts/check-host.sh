@@ -10,7 +10,8 @@ fail() {
 
 case $1:$(uname -sm) in
   *:'Linux x86_64' | *:'Linux aarch64')
-    getconf GNU_LIBC_VERSION >/dev/null 2>&1 || fail 'This needs Linux with glibc. Use the dev container in .devcontainer/.'
+    glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null) ||
+      fail 'This needs Linux with glibc. Use the dev container in .devcontainer/.'
     # On Linux, this Node only runs npm, which then installs Node 24.
     min_node=20
     ;;
@@ -29,6 +30,11 @@ if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 9))' 2>/dev/null; t
   need 'Python 3.9 or later with pip'
 elif ! python3 -c 'import pip' 2>/dev/null; then
   need 'pip for Python 3 (python3-pip)'
+fi
+
+# The browser of the tests has its own copy of NSS, but that needs glibc 2.34.
+if [ "$1" = test ] && [ "$(echo "$glibc" | cut -d. -f2)" -lt 34 ]; then
+  PATH=$PATH:/sbin ldconfig -p | grep -q libnss3.so || need 'NSS (libnss3 or nss)'
 fi
 
 [ -z "$missing" ] || fail "First install $missing."

@@ -31,7 +31,8 @@ make_system() {
   if [ -d /etc/apt/auth.conf.d ]; then cp -r /etc/apt/auth.conf.d "$new/etc/apt/"; fi
   echo "deb [trusted=yes] $mirror $release main" > "$new/etc/apt/sources.list"
   if [ "$release" = bullseye ]; then
-    # Debian 11 only has Node 12.
+    # Debian 11 only has Node 12, and its glibc is too old for the libraries that come with the tests' browser.
+    packages+=(libnss3)
     npm install --global --ignore-scripts --prefix "$new/usr/local" "node-linux-$(node -p process.arch)@20.20.2" npm@10.8.2
   else
     packages+=(nodejs npm)

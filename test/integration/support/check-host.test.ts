@@ -5,7 +5,13 @@ import { describe, expect, it } from 'vitest';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { ROOT, readRepositoryFile } from '../../support/repository/root.ts';
 
-const LINUX = { uname: 'echo Linux x86_64', getconf: 'true', node: 'echo v20.0.0', python3: 'true' };
+const LINUX = {
+  uname: 'echo Linux x86_64',
+  getconf: 'echo glibc 2.34',
+  ldconfig: 'true',
+  node: 'echo v20.0.0',
+  python3: 'true',
+};
 const MAC = { uname: 'echo Darwin arm64', getconf: 'false', node: 'echo v24.0.0' };
 
 /** Runs an npm script with these stand-ins for the host's programs, and ends it where the downloads would begin. */
@@ -33,6 +39,9 @@ describe('the check before the first download', () => {
       { node: 'echo v18.20.0', python3: 'false' },
       'First install Node 20 or later, and Python 3.9 or later with pip.',
     ],
+    ['test', { getconf: 'echo glibc 2.31' }, 'First install NSS (libnss3 or nss).'],
+    ['test', { getconf: 'echo glibc 2.31', ldconfig: 'echo libnss3.so' }, 'downloading'],
+    ['demo', { getconf: 'echo glibc 2.31' }, 'downloading'],
     ['test', MAC, 'This needs Linux on x86-64 or arm64. Use the dev container in .devcontainer/.'],
     ['test', { getconf: 'false' }, 'This needs Linux with glibc. Use the dev container in .devcontainer/.'],
   ])('lets "npm run %s" with %j print only "%s"', async (name, programs, line) => {

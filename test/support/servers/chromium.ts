@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFile, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -110,10 +111,10 @@ async function prepareBrowser(directory: string): Promise<{ program: string; env
   // The package's own configuration expects fonts where AWS Lambda has them.
   const fonts = `<dir>${join(dirname(program), 'fonts')}</dir><cachedir>${directory}/font-cache</cachedir>`;
   await writeFile(join(directory, 'fonts.conf'), `<fontconfig>${fonts}</fontconfig>`);
-  return {
-    program,
-    env: { LD_LIBRARY_PATH: join(dirname(program), 'al2023/lib'), FONTCONFIG_PATH: directory },
-  };
+  // The package's libraries need glibc 2.34. With an older one, the browser uses those of the host.
+  const env = { LD_LIBRARY_PATH: join(dirname(program), 'al2023/lib') };
+  const canLoadLibraries = spawnSync(program, ['--version'], { env }).status === 0;
+  return { program, env: { ...(canLoadLibraries && env), FONTCONFIG_PATH: directory } };
 }
 
 function findInstalledBrowser(): string {

@@ -95,13 +95,13 @@ export class Schedule {
     this.#cluster.violate(`${host.subjectOf(destination)}: ${text}`);
   }
 
-  /** Whether a daemon has started or stopped, the leader has changed, or an outage has begun or ended. */
+  /** Whether a daemon has started or stopped, the leader has changed, or a fault has begun or ended. */
   #hasChangedSince(sinceMs: number): boolean {
     const { hosts, leader, settings } = this.#cluster;
     const nowMs = Date.now();
     const subjects = [
       ...settings.buckets.flatMap(({ name }) => withConnections(name)),
-      ...hosts.flatMap(({ hostIndex }) => [`vault${hostIndex}`, `route${hostIndex}`]),
+      ...hosts.flatMap(({ hostIndex }) => [`vault${hostIndex}`, `route${hostIndex}`, `daemon${hostIndex}`]),
     ];
     const faults = this.#cluster.timedFaultsWithin(nowMs - sinceMs, ...subjects);
     const changesMs = [

@@ -51,7 +51,8 @@ export function trackRetain(
   retain: RetentionPolicy,
   now: Time,
 ): Pick<DestinationState, 'retain' | 'retain_changed_at' | 'lower_retain_since'> {
-  if (!previous) return { retain };
+  // A new node cannot know whether the rule has just been raised on all nodes, so its own counts as changed.
+  if (!previous) return { retain, retain_changed_at: now };
   const hasChanged = previous.retain !== undefined && !isDeepStrictEqual(previous.retain, retain);
   const retain_changed_at = hasChanged ? now : previous.retain_changed_at;
   return { retain, retain_changed_at, lower_retain_since: findStartOfDifference(previous) };

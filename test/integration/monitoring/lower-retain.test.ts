@@ -162,8 +162,11 @@ it('sends no alert if a higher "retain" reaches the standby first', async () => 
 it.each([
   { where: 'all nodes', onLeader: 3, alerts: [] },
   { where: 'the standby only', onLeader: 1, alerts: ['new lower_retain'] },
+  { where: 'all nodes, and the standby is replaced', onLeader: 3, isNew: true, alerts: [] },
+  { where: 'a new standby only', onLeader: 1, isNew: true, alerts: ['new lower_retain'] },
 ])('waits for the next snapshot if a lower "retain" is taken back on $where', async ({
   onLeader,
+  isNew,
   alerts,
 }) => {
   const { leader, standby, run, setRetain, lowerOnLeader, sent } = await createNodes({ everyMs: DAY_MS });
@@ -172,6 +175,7 @@ it.each([
   await run(3 * HOUR_MS);
   setRetain(standby, 3);
   setRetain(leader, onLeader);
+  if (isNew) standby.state = { ...standby.state, destinations: [] };
   for (const hours of [1, 3]) await run(hours * HOUR_MS);
   expect(sent()).toEqual([]);
 

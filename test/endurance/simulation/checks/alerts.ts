@@ -439,7 +439,8 @@ export class Alerts {
     if (!isStandby || !host.hasRunUndisturbed(HOUR_MS + ms, destination)) return false;
     const sinceMs =
       this.#cluster.retainHistoryAt(host, destination).lowerRuleWaitsSinceMs(host.settings) ?? 0;
-    return sinceMs > host.configuredMs && Date.now() - sinceMs > HOUR_MS + ms;
+    // A host that is new to the wait, or has another rule since, only alerts after the next snapshot.
+    return sinceMs > Math.max(host.configuredMs, host.stateLostMs) && Date.now() - sinceMs > HOUR_MS + ms;
   }
 
   #isVaultUnavailable(host: SimulatedHost, windowMs: number): boolean {

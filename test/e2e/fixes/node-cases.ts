@@ -82,12 +82,12 @@ async function createStandbyHost(fixture: Fixture) {
   };
 }
 
-/** Lowers `retain` on the leader, and starts the daemon of a standby that still keeps everything. */
+/** Starts the daemon of a standby that keeps everything, and lowers `retain` on the leader. */
 async function lowerRetainOnLeader(fixture: Fixture) {
   const { leaderHost, host } = await createStandbyHost(fixture);
+  await fixture.start(host);
   await leaderHost.configure({ retain: 1 });
   await leaderHost.takeSnapshot();
-  await fixture.start(host);
   return { leaderHost, host, message: 'vault-1 keeps last 1, but vault-2 keeps everything' };
 }
 

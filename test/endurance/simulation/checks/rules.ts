@@ -249,9 +249,9 @@ export class Rules implements Observer {
     const settled = leaders.filter(({ storedMs }) => storedMs < nowMs - HOUR_MS);
     for (const loss of leader.expectedAt(destination)) {
       const isPinned = [...losses, ...pins].some(({ name }) => name === loss.name);
+      // The catalog does not say who has taken a missing snapshot, so retention counts it as the leader's.
       const mightBeHeld =
         leaders.length < snapshots.length &&
-        !this.#cluster.standInNames.has(loss.name) &&
         rules.some((settings) => keptBy(settings, destination, [...settled, loss]).has(loss.name));
       const isKept = isPinned || mightBeHeld || this.#breaks.isAfter(leader, destination, loss.name);
       if (!isKept && loss.endMs < nowMs - DAY_MS && leader.hasRunUndisturbed(DAY_MS / 4, destination))

@@ -43,6 +43,8 @@ export class Breaks {
     const isCertain = this.#cluster.shape.isOrdinary && !isArchived;
     const historyBreak = { name, takenMs: Date.parse(taken_at), isCertain };
     const recent = this.#breaksWithin(host, destination, BREAK_MS + DAY_MS);
+    // Two simulated snapshots can share a millisecond. Their names are then in any order, and show the same break.
+    if (recent.at(-1)?.takenMs === historyBreak.takenMs && name < recent.at(-1)!.name) return;
     this.#breaks.set(host.identityOf(destination), [...recent, historyBreak]);
   }
 

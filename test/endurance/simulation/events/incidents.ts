@@ -69,6 +69,8 @@ export async function runClone(
   [nodes, index, last]: readonly string[],
   cluster: SimulatedCluster,
 ): Promise<void> {
+  // A snapshot that is due at this very moment comes before the clone, so it can still displace an older one.
+  await pause(1_000, NEVER_ABORTED);
   const { leaderHost, contents, settings } = cluster;
   const buckets = settings.buckets.map(({ name }) => name);
   const [latest] = leaderHost.snapshotsAt('near');

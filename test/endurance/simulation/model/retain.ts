@@ -130,7 +130,8 @@ function selectWithin(
 ): readonly StoredSnapshot[] {
   let ageMs = 0;
   return latestFirst.filter(({ takenMs }, index) => {
-    ageMs += Math.min(everyMs, (latestFirst[index - 1]?.takenMs ?? nowMs) - takenMs);
+    // A host's clock can be ahead of the simulation's, but no snapshot has a negative age.
+    ageMs += Math.min(everyMs, (latestFirst[index - 1]?.takenMs ?? Math.max(nowMs, takenMs)) - takenMs);
     return ageMs <= withinMs;
   });
 }

@@ -16,7 +16,7 @@ const PAGES = ['README.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `do
  * responses of the daemon.
  */
 const FOREIGN_EXAMPLE =
-  /^\s*(\{ ?)?"?(apiVersion|at|bootstrap|config|extraSecretEnvironmentVars|image|mode|serviceMonitor|Version|Rules|rows|status|groups|scrape_configs)\b/m;
+  /^\s*(\{ ?)?"?(apiVersion|at|bootstrap|config|envFrom|extraSecretEnvironmentVars|image|mode|serviceMonitor|Version|Rules|rows|status|groups|scrape_configs)\b/m;
 
 function fillPlaceholders(example: string): string {
   return example
@@ -30,7 +30,8 @@ const examples = PAGES.flatMap(({ path, text }) =>
     const where = `${path}:${text.slice(0, index).split('\n').length}`;
     // Some examples only show a few keys of the file or of a destination.
     const keys = parse(/^\s*"/.test(block) ? `{${block}}` : fillPlaceholders(block)) as object;
-    return [{ where, keys: 's3_options' in keys ? { aws_storage: { s3_bucket: 'acme', ...keys } } : keys }];
+    const isPartOfS3 = Object.keys(keys).some((key) => key.startsWith('s3_'));
+    return [{ where, keys: isPartOfS3 ? { aws_storage: { s3_bucket: 'acme', ...keys } } : keys }];
   }),
 );
 const EXAMPLE_FILE = 'config.example.json';

@@ -98,6 +98,6 @@ function keptBefore(
   destination: string,
   settings: SimulationSettings,
 ): readonly string[] {
-  const earlier = host.snapshotsAt(destination).filter(({ name }) => name < historyBreak.name);
+  const earlier = host.snapshotsAt(destination).filter(({ takenMs }) => takenMs < historyBreak.takenMs);
   return [historyBreak.name, ...keptBy(settings, destination, earlier, historyBreak.takenMs)];
 }

@@ -100,14 +100,6 @@ describe('S3', () => {
     return file;
   };
 
-  it('names the .env files of the daemon and of recoveries if it finds no credentials', async () => {
-    const block = { s3_bucket: 'bucket', s3_region: 'eu-west-3' };
-    await expect(headersOf('aws', block)).rejects.toMatchObject({
-      code: 'storage_login_failed',
-      advice: expect.stringMatching(/snapshot\.env.*recovery\.env/),
-    });
-  });
-
   it('uses the instance role', async () => {
     const instance = await WebReceiver.start();
     instance.replies = [

@@ -58,6 +58,16 @@ describe('S3', () => {
     });
   });
 
+  it('names the .env files of the daemon and of recoveries if it finds no credentials for AWS', async () => {
+    await stubEnv({ AWS_EC2_METADATA_DISABLED: 'true' });
+    const block = { s3_bucket: 'backups', s3_region: 'eu-west-3' };
+
+    await expect(storageForTest({ kind: 'aws', block }).stat(KEY, NEVER_ABORTED)).rejects.toMatchObject({
+      code: 'storage_login_failed',
+      advice: expect.stringMatching(/snapshot\.env.*recovery\.env/),
+    });
+  });
+
   it('only asks for an access key if a service other than AWS has none', async () => {
     await stubEnv({ AWS_EC2_METADATA_DISABLED: 'true' });
     const block = { s3_bucket: 'backups', s3_endpoint: 'http://127.0.0.1:1' };

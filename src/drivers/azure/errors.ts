@@ -38,8 +38,9 @@ export const AZURE_ERRORS: ErrorRules = {
       name: /^AuthorizationPermissionMismatch$/,
       code: 'storage_denied',
       advice:
-        'if you use a SAS, give it the permissions "rcwdl", and "t" for tags. ' +
-        'Otherwise, assign the role "Storage Blob Data Contributor" on the container',
+        'if you use a SAS, give it the permissions "rcwdl" (only "cw" with "write_only", or "rl" for a watcher), ' +
+        'and "t" for tags. Otherwise, assign the role "Storage Blob Data Contributor" on the container ' +
+        '("Storage Blob Data Reader" for a watcher)',
     },
     {
       name: /^CannotVerifyCopySource$/,

@@ -115,7 +115,7 @@ it.concurrent.for<ErrorCase>([
     403,
     'AuthorizationPermissionMismatch',
     'storage_denied',
-    /^if you use a SAS, .*"rcwdl".* Otherwise, .*Storage Blob Data Contributor/,
+    /^if you use a SAS, .*"rcwdl".*"cw".*"rl".* Otherwise, .*Data Contributor.*Data Reader/,
   ],
   ['azure', 'read', 409, 'BlobArchived', 'object_cold', ANY_ADVICE],
   ['azure', 'delete', 409, 'BlobImmutableDueToPolicy', 'storage_locked', ANY_ADVICE],

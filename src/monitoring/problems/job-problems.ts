@@ -201,17 +201,18 @@ function withNextDrill(failure: Failure, recorded: LastDrill): Cause {
   // record. Without signatures, an attacker could put a command into that record, so only a plain host name
   // is shown.
   const host = /^[\w.-]+$/.test(recorded.by) ? recorded.by : 'the host of that drill';
-  const where = recorded.in_pod ? "in the drill's job" : `on ${host}`;
   const cause = toCause(failure);
   if (failure.code === 'stale') {
+    const where = recorded.in_pod ? "in the drill's job" : `on ${host}`;
     const prevention = `shorten "frequency", or allow older data with "drill.max_age" or --max-age ${where}`;
     return { ...cause, advice: advise`run ${cli('snapshot')}. Then ${prevention}` };
   }
   const needsKeys = dataAccessOf(recorded) === 'flag';
-  const drill =
-    recorded.in_pod && !needsKeys
-      ? advise`the drill's job again (${guideLink('docs/chart.md#drill-every-week')})`
-      : advise`${cli(needsKeys ? 'drill --keys -' : 'drill')} ${where}`;
+  const command = cli(needsKeys ? 'drill --keys -' : 'drill');
+  const drillInPod = needsKeys
+    ? advise`${command} in a new pod (${guideLink('docs/chart.md#drills-without-auto-unseal')})`
+    : advise`the drill's job again (${guideLink('docs/chart.md#drill-every-week')})`;
+  const drill = recorded.in_pod ? drillInPod : advise`${command} on ${host}`;
   // A record has no fix, because an attacker could forge one.
   if (!isSnapshotAtFault(failure))
     return {

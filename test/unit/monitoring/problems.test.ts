@@ -931,6 +931,12 @@ describe('a failed drill that was set up to read data', () => {
       /Then run the drill's job again \(\S+\)$/,
     );
   });
+
+  it('asks for keys in a new pod, because a job has no terminal', () => {
+    expect(problemsAfter({ ...failed, in_pod: true, data_access: 'flag' })[0]?.fix).toMatch(
+      /drill --keys - --cluster prod-eu" in a new pod \(\S+\)$/,
+    );
+  });
 });
 
 it('keeps the text of a forged drill record out of the fix', () => {

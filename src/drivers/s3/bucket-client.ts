@@ -103,9 +103,9 @@ export class BucketClient {
     return isLoopback && proxyFor(endpoint, this.#deps.env) === undefined;
   }
 
-  /** This is also true while the style is unknown, because the host `BUCKET.ENDPOINT` might not exist. */
-  get isPathStyle(): boolean {
-    return this.#style !== 'host';
+  /** This is false while the style is unknown, because the host `BUCKET.ENDPOINT` might not exist. */
+  get isHostStyle(): boolean {
+    return this.#style === 'host';
   }
 
   async send<Output>(request: S3Request<Output>): Promise<Output> {

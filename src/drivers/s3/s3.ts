@@ -92,7 +92,7 @@ async function openS3(settings: S3Settings, deps: DriverDeps): Promise<Driver> {
      */
     locate(key) {
       const { protocol, host, pathname } = endpoint ?? new URL(`https://s3.${bucket.region}.amazonaws.com`);
-      const isInPath = bucket.isPathStyle || /^([\d.]+|\[.*\]|localhost)(:\d+)?$/.test(host);
+      const isInPath = !bucket.isHostStyle || /^([\d.]+|\[.*\]|localhost)(:\d+)?$/.test(host);
       const bucketLocation = isInPath ? `${host}${pathname}${Bucket}` : `${Bucket}.${host}`;
       return `${protocol}//${bucketLocation}/${key}`;
     },

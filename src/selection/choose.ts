@@ -135,7 +135,7 @@ function explainNoSnapshot({ destinations }: SelectionContext, walk: TimelineWal
   const fileHint = snapshot ? `. For a file, write ./${snapshot}` : '';
   const hasOwnDisk = destinations.some(({ storage }) => storage.definition.isLocal);
   const nodeHint = hasOwnDisk
-    ? '. Local snapshots stay on the node that was the leader, so try the other nodes, too'
+    ? '. Local snapshots stay on the node that was the leader, so try any other nodes, too'
     : '';
   return new SnapshotError('not_found', fact, {
     advice: advise`run ${cli('list')} to see which snapshots exist${nodeHint}${fileHint}`,

@@ -56,7 +56,7 @@ it('leads from the smallest setup on two nodes to a recovered secret, and on to 
   await leader.must('vault secrets enable -path=secret kv-v2');
   await expectRecoveryToWork(leader);
   expect((await standby.type('sudo vault-snapshotd download /root/a.snap')).stderr).toContain(
-    'try the other nodes',
+    'try any other nodes',
   );
   await expectTokenFileToWork(leader);
 

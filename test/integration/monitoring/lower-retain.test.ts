@@ -4,6 +4,7 @@
 import { expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
+import { withLocations } from '../../../src/core/cluster/state/cluster-state.ts';
 import { renderManifest } from '../../../src/core/snapshot/manifest.ts';
 import { catalogName } from '../../../src/core/snapshot/name.ts';
 import { Signatures } from '../../../src/core/snapshot/signature.ts';
@@ -82,6 +83,10 @@ async function createNodes({ kind = 'aws', everyMs = HOUR_MS } = {}) {
     sent,
     problems,
   };
+}
+
+function moveDestination(node: ClusterFixture): void {
+  node.state = withLocations(node.state, { aws: 'former' }, { aws: 'next' }, node.state.at);
 }
 
 it('names both rules and the date after an hour, until the rules agree', async () => {
@@ -181,6 +186,28 @@ it.each([
 
   await run(DAY_MS);
   expect(sent()).toEqual(alerts);
+});
+
+it('sends no alert if the destination moves after a lower "retain" was taken back', async () => {
+  const { leader, standby, run, setRetain, lowerOnLeader, sent } = await createNodes({ everyMs: DAY_MS });
+  setRetain(standby, 1);
+  await lowerOnLeader();
+  for (const node of [leader, standby]) setRetain(node, 3);
+  await run(HOUR_MS);
+  moveDestination(standby);
+  await run(HOUR_MS);
+
+  expect(sent()).toEqual([]);
+});
+
+it('keeps the alert open if the destination moves after the lower "retain" has applied', async () => {
+  const { standby, run, lowerOnLeader, problems } = await createNodes({ everyMs: DAY_MS });
+  await lowerOnLeader();
+  await run(3 * DAY_MS);
+  moveDestination(standby);
+  await run(MINUTE_MS);
+
+  expect(problems()).toEqual(['a lower "retain" now applies: it keeps last 1, but vault-2 keeps last 3']);
 });
 
 it("ignores the catalog on a standby's own disk, which stays as it was when that node was the leader", async () => {

@@ -10,6 +10,7 @@ import {
   manifestIn,
   type SimulatedCluster,
   type SimulationSettings,
+  type StoredSnapshot,
   simulatedSnapshotsIn,
 } from '../model/simulated-cluster.ts';
 
@@ -60,15 +61,22 @@ export class Breaks {
     const breaks = this.#breaksWithin(host, destination, BREAK_MS - HOUR_MS).filter(
       ({ isCertain, takenMs }) => isCertain && takenMs > acceptedMs,
     );
+    const views = [host.snapshotsAt(destination)];
+    // Only its manifest marks a safety snapshot. If that is in an archive tier, the snapshot counts like any other.
+    if (this.#cluster.archived.has(host.locationOf(destination)))
+      views.push(simulatedSnapshotsIn(host.objectsAt(destination)));
     return host.possibleSettings.every((settings) =>
-      breaks.some((historyBreak) => keptBefore(historyBreak, host, destination, settings).includes(name)),
+      breaks.some((historyBreak) =>
+        views.every((view) => keptBefore(historyBreak, view, destination, settings).includes(name)),
+      ),
     );
   }
 
   /** Returns the snapshots that breaks have kept during the last day. */
   mayKeep(host: SimulatedHost, destination: string, settings: SimulationSettings): readonly string[] {
     const breaks = this.#breaksWithin(host, destination, BREAK_MS + DAY_MS);
-    return breaks.flatMap((historyBreak) => keptBefore(historyBreak, host, destination, settings));
+    const snapshots = host.snapshotsAt(destination);
+    return breaks.flatMap((historyBreak) => keptBefore(historyBreak, snapshots, destination, settings));
   }
 
   /** Whether there was a recent break at this snapshot or after it. */
@@ -94,10 +102,10 @@ function isBreak(earlier: Manifest, later: Manifest): boolean {
 /** Returns the first snapshot after the break, and those that `retain` kept at that time. */
 function keptBefore(
   historyBreak: Break,
-  host: SimulatedHost,
+  snapshots: readonly StoredSnapshot[],
   destination: string,
   settings: SimulationSettings,
 ): readonly string[] {
-  const earlier = host.snapshotsAt(destination).filter(({ takenMs }) => takenMs < historyBreak.takenMs);
+  const earlier = snapshots.filter(({ takenMs }) => takenMs < historyBreak.takenMs);
   return [historyBreak.name, ...keptBy(settings, destination, earlier, historyBreak.takenMs)];
 }

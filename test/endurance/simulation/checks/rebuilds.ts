@@ -64,8 +64,10 @@ export class Rebuilds {
     this.#engines.set(name, engines);
     if (reason === 'before a restore') return;
 
-    // After a restore, its source takes the place of the discarded state.
-    const { recordName = '', source } = contents.lastRestore ?? {};
+    // After a restore, its source takes the place of the discarded state. But retention deletes the record of
+    // the restore after a week, so a bucket that returns later is compared with its own last snapshot.
+    const restore = host.knowsRestoreAt(destination) ? contents.lastRestore : undefined;
+    const { recordName = '', source } = restore ?? {};
     const earlier = host.snapshotsAt(destination).filter((snapshot) => snapshot.name < name);
     const previous = earlier.find(
       (snapshot) => snapshot.name >= recordName || snapshot.name === source?.name,

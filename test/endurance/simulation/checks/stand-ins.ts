@@ -88,7 +88,11 @@ export class StandIns {
       if (Date.now() - latestMs > 2 * intervalMs + HOUR_MS / 2)
         this.#cluster.violate(`${bucket}: no standby has stood in since ${hoursAt(latestMs)}`);
     }
-    if (this.isCertainlyActive && Date.now() - this.#latestMs > HOUR_MS / 2 && !hasAlert)
+    // A host that has lost its state no longer stands in. The wait starts again, and the next stand-in alerts.
+    const continues = [...this.#stoodInMs].every(
+      ([host, ms]) => ms < this.#latestMs || host.stateLostMs < ms,
+    );
+    if (this.isCertainlyActive && continues && Date.now() - this.#latestMs > HOUR_MS / 2 && !hasAlert)
       this.#cluster.violate(`a standby has stood in at ${hoursAt(this.#latestMs)} without an alert`);
   }
 

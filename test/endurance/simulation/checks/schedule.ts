@@ -1,6 +1,6 @@
 // Each destination gets at most one scheduled snapshot per interval.
 
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
+import { DAY_MS, HOUR_MS } from '../../../../src/base/units.ts';
 import type { Manifest } from '../../../../src/core/snapshot/manifest.ts';
 import type { Objects } from '../model/destinations.ts';
 import type { SimulatedHost } from '../model/host.ts';
@@ -20,8 +20,8 @@ export class Schedule {
   readonly #cluster: SimulatedCluster;
   /** The scheduled snapshots of the last day, including deleted ones, by the objects of their destination. */
   readonly #taken = new Map<Objects, readonly Scheduled[]>();
-  /** When a handover last caused an extra snapshot, by the objects of its destination. */
-  readonly #doubledMs = new Map<Objects, number>();
+  /** When a handover last caused an extra snapshot, by its host and destination. */
+  readonly #doubledMs = new Map<string, number>();
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster;
@@ -70,14 +70,12 @@ export class Schedule {
       scheduled.host !== host &&
       // A leader's daemon that is back also retries the upload that had failed before it stopped.
       (!isStandIn || scheduled.storedMs > Date.now() - STEP_MS);
-    const doubledMs = this.#doubledMs.get(objects) ?? 0;
-    const hasCause = this.#hasChangedSince(doubledMs);
-    // When Vault sends snapshots again, the retries of all three nodes can succeed at once.
-    const isSameMoment = Date.now() - doubledMs < MINUTE_MS;
-    const doubled = hasCause || isSameMoment ? known.find(isHandover) : undefined;
+    // When an outage ends, the retries of all three nodes can succeed, so each node can claim that cause once.
+    const key = `${host.hostIndex} ${destination}`;
+    const doubled = this.#hasChangedSince(this.#doubledMs.get(key) ?? 0) ? known.find(isHandover) : undefined;
     const others = known.filter((scheduled) => scheduled !== doubled);
     if (doubled) {
-      if (hasCause) this.#doubledMs.set(objects, Date.now());
+      this.#doubledMs.set(key, Date.now());
       this.#taken.set(
         objects,
         this.#taken.get(objects)!.filter((scheduled) => scheduled !== doubled),

@@ -69,8 +69,9 @@ export async function runClone(
   [nodes, index, last]: readonly string[],
   cluster: SimulatedCluster,
 ): Promise<void> {
-  // A snapshot that is due at this very moment comes before the clone, so it can still displace an older one.
-  await pause(1_000, NEVER_ABORTED);
+  // A snapshot that is due within a minute comes before the clone's first, so it can still displace an older one.
+  const isDueSoon = HOUR_MS - (Date.now() % HOUR_MS) <= MINUTE_MS;
+  await pause((isDueSoon ? MINUTE_MS : 0) + 1_000, NEVER_ABORTED);
   const { leaderHost, contents, settings } = cluster;
   const buckets = settings.buckets.map(({ name }) => name);
   const [latest] = leaderHost.snapshotsAt('near');

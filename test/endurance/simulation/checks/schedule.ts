@@ -69,7 +69,7 @@ export class Schedule {
       (isStandIn || scheduled.isStandIn) &&
       scheduled.host !== host &&
       // A leader's daemon that is back also retries the upload that had failed before it stopped.
-      (!isStandIn || scheduled.storedMs > Date.now() - STEP_MS);
+      (!isStandIn || scheduled.storedMs > Math.min(takenMs, Date.now()) - STEP_MS);
     // When an outage ends, the retries of all three nodes can succeed, so each node can claim that cause once.
     const key = `${host.hostIndex} ${destination}`;
     const doubled = this.#hasChangedSince(this.#doubledMs.get(key) ?? 0) ? known.find(isHandover) : undefined;

@@ -40,8 +40,12 @@ export class StandIns {
     this.#cluster.note(`  ${host.name} stands in at ${destination}`);
 
     const calmMs = 2 * this.#cluster.intervalMs(DAY_MS);
+    // If the leader's latest snapshot here was deleted, only another bucket can show that its daemon works.
+    const lost = this.#cluster.lost.get(destination) ?? [];
+    const hasLostLatest = lost.some(({ wasLatest, lostMs }) => wasLatest && lostMs > Date.now() - calmMs);
+    const buckets = hasLostLatest ? host.destinations : [destination];
     const isCalm = [host, this.#cluster.leaderHost].every((node) =>
-      node.hasRunUndisturbed(calmMs, destination),
+      node.hasRunUndisturbed(calmMs, ...buckets),
     );
     if (isCalm || this.#cluster.shape.isOrdinary)
       this.#cluster.violate(`${host.name} stands in for a healthy leader`);
@@ -82,18 +86,26 @@ export class StandIns {
         0;
     if (!hosts.some((host) => !host.isWatcher && canStandIn(host))) return;
 
-    for (const bucket of buckets) {
-      const arrived = [...leaderHost.snapshotsAt(bucket), ...(this.#cluster.lost.get(bucket) ?? [])];
-      const latestMs = Math.max(0, ...arrived.map(({ storedMs }) => storedMs));
-      if (Date.now() - latestMs > 2 * intervalMs + HOUR_MS / 2)
-        this.#cluster.violate(`${bucket}: no standby has stood in since ${hoursAt(latestMs)}`);
+    const isLate = (bucket: string) => Date.now() - this.#arrivedMs(bucket) > 2 * intervalMs + HOUR_MS / 2;
+    const standIns = hosts.filter((host) => this.#stoodInMs.get(host) === this.#latestMs);
+    for (const bucket of buckets.filter(isLate)) {
+      // Nobody replaces a stand-in that still reaches another bucket: see docs/limits.md. `Rules` checks the alert.
+      const connections = standIns.map(({ hostIndex }) => `${bucket}${hostIndex}`);
+      const isCutOff = this.#cluster.faultsWithin(calmMs, ...connections).length > 0;
+      if (!isCutOff || buckets.every(isLate))
+        this.#cluster.violate(`${bucket}: no standby has stood in since ${hoursAt(this.#arrivedMs(bucket))}`);
     }
     // A host that has lost its state no longer stands in. The wait starts again, and the next stand-in alerts.
-    const continues = [...this.#stoodInMs].every(
-      ([host, ms]) => ms < this.#latestMs || host.stateLostMs < ms,
-    );
+    const continues = standIns.every(({ stateLostMs }) => stateLostMs < this.#latestMs);
     if (this.isCertainlyActive && continues && Date.now() - this.#latestMs > HOUR_MS / 2 && !hasAlert)
       this.#cluster.violate(`a standby has stood in at ${hoursAt(this.#latestMs)} without an alert`);
+  }
+
+  /** Returns when the last snapshot arrived in a bucket, even if it is gone. */
+  #arrivedMs(bucket: string): number {
+    const { leaderHost, lost } = this.#cluster;
+    const arrived = [...leaderHost.snapshotsAt(bucket), ...(lost.get(bucket) ?? [])];
+    return Math.max(0, ...arrived.map(({ storedMs }) => storedMs));
   }
 
   get #latestMs(): number {

@@ -127,6 +127,31 @@ it.each([
   expect(await simulate({ life: 'faulty', days: 0.42, seed, events })).toEqual([]);
 });
 
+it('alerts if the stand-in is cut off from one of two buckets', async () => {
+  const events = [
+    '0.5 configure 1 3 0 near+far',
+    '1 break route1 blocked 240',
+    '2.2 abandon 900',
+    '5.6 break near2 down 600',
+  ];
+  expect(await simulate({ life: 'faulty', days: 0.5, seed: 1, events })).toEqual([]);
+});
+
+it('stands in again after the stand-in has lost its state', async () => {
+  const events = [
+    '0.5 configure 2 3 0 near',
+    '1 break route2 blocked 360',
+    '2.2 abandon 900',
+    '13.3 forget 1 5',
+  ];
+  expect(await simulate({ life: 'faulty', days: 0.7, seed: 1, events })).toEqual([]);
+});
+
+it('may stand in if one bucket is full, and the other has lost its latest snapshot', async () => {
+  const events = ['0.5 configure 1 3 0 near+far', '8.95 break near full 90', '9.88 lose far 0'];
+  expect(await simulate({ life: 'faulty', days: 0.5, seed: 1, events })).toEqual([]);
+});
+
 it('alerts while no standby can reach the leader whose daemon is stopped', async () => {
   const events = ['1 break route1 blocked 600', '1 break route2 blocked 600', '2.2 abandon 720'];
   expect(await simulate({ life: 'faulty', days: 0.7, seed: 4, events })).toEqual([]);

@@ -113,8 +113,8 @@ it.each([
     '0.5 configure 1 3 0 near',
     '2.2 abandon 540',
     '6.6 lose near 1',
-    '7.6 snapshot 2',
-    '9.5 lead 1',
+    '8.6 snapshot 2',
+    '10.5 lead 1',
   ];
   expect(await simulate({ life: 'faulty', days: 0.55, seed, events })).toEqual([]);
 });
@@ -123,8 +123,8 @@ it.each([
   { seed: 4, canary: 'with a canary' },
   { seed: 1, canary: 'without a canary' },
 ])('stands in $canary once a bucket no longer refuses the standbys', async ({ seed }) => {
-  const events = ['0.5 configure 1 3 0 near', '2.2 abandon 540', '2.5 break near refuses 240'];
-  expect(await simulate({ life: 'faulty', days: 0.42, seed, events })).toEqual([]);
+  const events = ['0.5 configure 1 3 0 near', '2.2 abandon 720', '2.5 break near refuses 240'];
+  expect(await simulate({ life: 'faulty', days: 0.55, seed, events })).toEqual([]);
 });
 
 it('alerts if the stand-in is cut off from one of two buckets', async () => {

@@ -61,6 +61,11 @@ it('alerts on the standbys about a lower "retain" on the leader, until it is cor
   expect(await simulate({ life: 'faulty', days: 0.55, seed: 4, events: ['2.5 lower 0 360'] })).toEqual([]);
 });
 
+it('alerts about a lower "retain" on a standby that loses its state during the wait', async () => {
+  const events = ['2.5 lower 0 600', '4.5 forget 1 5'];
+  expect(await simulate({ life: 'faulty', days: 0.45, seed: 4, events })).toEqual([]);
+});
+
 it('reports the mass deletions around restores that are refused, applied and killed', async () => {
   const events = [
     '4.5 restore 1 refused wiped-before',
@@ -141,10 +146,10 @@ it('stands in again after the stand-in has lost its state', async () => {
   const events = [
     '0.5 configure 2 3 0 near',
     '1 break route2 blocked 360',
-    '2.2 abandon 900',
+    '2.2 abandon 1080',
     '13.3 forget 1 5',
   ];
-  expect(await simulate({ life: 'faulty', days: 0.7, seed: 1, events })).toEqual([]);
+  expect(await simulate({ life: 'faulty', days: 0.8, seed: 1, events })).toEqual([]);
 });
 
 it('may stand in if one bucket is full, and the other has lost its latest snapshot', async () => {

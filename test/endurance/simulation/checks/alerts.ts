@@ -437,10 +437,13 @@ export class Alerts {
   #mustReportLowerRetain(host: SimulatedHost, destination: string, ms: number): boolean {
     const isStandby = host !== this.#cluster.leaderHost && !host.isWatcher;
     if (!isStandby || !host.hasRunUndisturbed(HOUR_MS + ms, destination)) return false;
-    const sinceMs =
-      this.#cluster.retainHistoryAt(host, destination).lowerRuleWaitsSinceMs(host.settings) ?? 0;
-    // A host that is new to the wait, or has another rule since, only alerts after the next snapshot.
-    return sinceMs > Math.max(host.configuredMs, host.stateLostMs) && Date.now() - sinceMs > HOUR_MS + ms;
+    const sinceMs = this.#cluster.retainHistoryAt(host, destination).lowerRuleWaitsSinceMs(host.settings);
+    if (sinceMs === undefined || Date.now() - sinceMs <= HOUR_MS + ms) return false;
+    if (sinceMs > Math.max(host.configuredMs, host.stateLostMs)) return true;
+    // A host that is new to the wait, or has another rule since, needs a catalog from after its first hour.
+    const storedMs = Date.parse(catalogIn(host.objectsAt(destination))?.stored_at ?? '');
+    const firstHourEndMs = Math.max(host.configuredMs, host.startedMs) + HOUR_MS;
+    return storedMs > firstHourEndMs + DELAY_MS && Date.now() - storedMs > DELAY_MS;
   }
 
   #isVaultUnavailable(host: SimulatedHost, windowMs: number): boolean {

@@ -62,9 +62,11 @@ export class Breaks {
       ({ isCertain, takenMs }) => isCertain && takenMs > acceptedMs,
     );
     const views = [host.snapshotsAt(destination)];
-    // Only its manifest marks a safety snapshot. If that is in an archive tier, the snapshot counts like any other.
-    if (this.#cluster.archived.has(host.locationOf(destination)))
-      views.push(simulatedSnapshotsIn(host.objectsAt(destination)));
+    // That view leaves out safety snapshots. But only the manifest marks one, so in an archive tier it can count.
+    if (this.#cluster.archived.has(host.locationOf(destination))) {
+      const all = simulatedSnapshotsIn(host.objectsAt(destination));
+      views.push(all.filter(({ isOurs, storedMs }) => isOurs || Date.now() - storedMs > DAY_MS));
+    }
     return host.possibleSettings.every((settings) =>
       breaks.some((historyBreak) =>
         views.every((view) => keptBefore(historyBreak, view, destination, settings).includes(name)),

@@ -63,16 +63,19 @@ export class Schedule {
       (isSlow && isNewLeader && scheduled.host !== host && scheduled.storedMs > electedMs - 2 * STEP_MS);
     const known = earlier.filter((scheduled) => isInInterval(scheduled) && !isUnknown(scheduled));
 
+    // The host's clock can be ahead.
+    const startedMs = Math.min(takenMs, Date.now());
     // A stand-in can start or hand back at the moment when another node takes a snapshot. Each such extra snapshot
-    // needs a cause of its own, and does not count afterward.
+    // needs a recent cause of its own, and does not count afterward.
     const isHandover = (scheduled: Scheduled) =>
       (isStandIn || scheduled.isStandIn) &&
       scheduled.host !== host &&
       // A leader's daemon that is back also retries the upload that had failed before it stopped.
-      (!isStandIn || scheduled.storedMs > Math.min(takenMs, Date.now()) - STEP_MS);
+      (!isStandIn || scheduled.storedMs > startedMs - STEP_MS);
     // When an outage ends, the retries of all three nodes can succeed, so each node can claim that cause once.
     const key = `${host.hostIndex} ${destination}`;
-    const doubled = this.#hasChangedSince(this.#doubledMs.get(key) ?? 0) ? known.find(isHandover) : undefined;
+    const sinceMs = Math.max(this.#doubledMs.get(key) ?? 0, startedMs - 3 * this.#cluster.intervalMs(DAY_MS));
+    const doubled = this.#hasChangedSince(sinceMs) ? known.find(isHandover) : undefined;
     const others = known.filter((scheduled) => scheduled !== doubled);
     if (doubled) {
       this.#doubledMs.set(key, Date.now());

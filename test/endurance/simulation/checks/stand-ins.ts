@@ -87,17 +87,17 @@ export class StandIns {
     if (!hosts.some((host) => !host.isWatcher && canStandIn(host))) return;
 
     const isLate = (bucket: string) => Date.now() - this.#arrivedMs(bucket) > 2 * intervalMs + HOUR_MS / 2;
-    const standIns = hosts.filter((host) => this.#stoodInMs.get(host) === this.#latestMs);
+    const latestStandIns = hosts.filter((host) => this.#stoodInMs.get(host) === this.#latestMs);
     for (const bucket of buckets.filter(isLate)) {
       // Nobody replaces a stand-in that still reaches another bucket: see docs/limits.md. `Rules` checks the alert.
-      const connections = standIns.map(({ hostIndex }) => `${bucket}${hostIndex}`);
+      const connections = latestStandIns.map(({ hostIndex }) => `${bucket}${hostIndex}`);
       const isCutOff = this.#cluster.faultsWithin(calmMs, ...connections).length > 0;
       if (!isCutOff || buckets.every(isLate))
         this.#cluster.violate(`${bucket}: no standby has stood in since ${hoursAt(this.#arrivedMs(bucket))}`);
     }
     // A host that has lost its state no longer stands in. The wait starts again, and the next stand-in alerts.
-    const continues = standIns.every(({ stateLostMs }) => stateLostMs < this.#latestMs);
-    if (this.isCertainlyActive && continues && Date.now() - this.#latestMs > HOUR_MS / 2 && !hasAlert)
+    const hasKeptState = latestStandIns.every(({ stateLostMs }) => stateLostMs < this.#latestMs);
+    if (this.isCertainlyActive && hasKeptState && Date.now() - this.#latestMs > HOUR_MS / 2 && !hasAlert)
       this.#cluster.violate(`a standby has stood in at ${hoursAt(this.#latestMs)} without an alert`);
   }
 

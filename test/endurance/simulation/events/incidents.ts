@@ -69,7 +69,7 @@ export async function runClone(
   [nodes, index, last]: readonly string[],
   cluster: SimulatedCluster,
 ): Promise<void> {
-  // A snapshot that is due within a minute comes before the clone's first, so it can still displace an older one.
+  // Wait for a snapshot that is due within a minute. It comes before the clone's first, and can displace an older one.
   const isDueSoon = HOUR_MS - (Date.now() % HOUR_MS) <= MINUTE_MS;
   await pause((isDueSoon ? MINUTE_MS : 0) + 1_000, NEVER_ABORTED);
   const { leaderHost, contents, settings } = cluster;

@@ -21,7 +21,7 @@ export interface ContainerImage {
  */
 const FILES = ['/lib64/ld-linux-x86-64.so.2', '/etc/ssl/certs/ca-certificates.crt'];
 /** BusyBox provides these commands, which the official images have, too. */
-const TOOLS = ['sh', 'cat', 'rm', 'tar', 'pidof'];
+const TOOLS = ['sh', 'cat', 'rm', 'tar', 'tee', 'pidof'];
 
 /** Writes an image with a static program to `directory`, in the format of "docker save". */
 export async function makeContainerImage(image: ContainerImage, directory: string): Promise<string> {

@@ -4,7 +4,6 @@
 import { expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import { KEEP_ALL } from '../../../src/configuration/keys/retention.ts';
-import { withLocations } from '../../../src/core/cluster/state/cluster-state.ts';
 import { renderManifest } from '../../../src/core/snapshot/manifest.ts';
 import { catalogName } from '../../../src/core/snapshot/name.ts';
 import { Signatures } from '../../../src/core/snapshot/signature.ts';
@@ -85,8 +84,15 @@ async function createNodes({ kind = 'aws', everyMs = HOUR_MS } = {}) {
   };
 }
 
-function moveDestination(node: ClusterFixture): void {
-  node.state = withLocations(node.state, { aws: 'former' }, { aws: 'next' }, node.state.at);
+/** Reloads a node with another location for its destination, which has the same files there. */
+async function moveDestination(node: ClusterFixture): Promise<void> {
+  const { loop, stop } = startLoopWithRetention(node);
+  await loop.waitForRefresh();
+  const destinations = node.cluster.destinations.map((former) => ({ ...former, location: 'elsewhere' }));
+  const store = { load: async () => node.state, save: async () => undefined };
+  await loop.reconfigure({ cluster: { ...node.cluster, destinations }, store, jobs: [] });
+  await stop();
+  node.state = loop.state;
 }
 
 it('names both rules and the date after an hour, until the rules agree', async () => {
@@ -194,7 +200,7 @@ it('sends no alert if the destination moves after a lower "retain" was taken bac
   await lowerOnLeader();
   for (const node of [leader, standby]) setRetain(node, 3);
   await run(HOUR_MS);
-  moveDestination(standby);
+  await moveDestination(standby);
   await run(HOUR_MS);
 
   expect(sent()).toEqual([]);
@@ -204,7 +210,7 @@ it('keeps the alert open if the destination moves after the lower "retain" has a
   const { standby, run, lowerOnLeader, problems } = await createNodes({ everyMs: DAY_MS });
   await lowerOnLeader();
   await run(3 * DAY_MS);
-  moveDestination(standby);
+  await moveDestination(standby);
   await run(MINUTE_MS);
 
   expect(problems()).toEqual(['a lower "retain" now applies: it keeps last 1, but vault-2 keeps last 3']);

@@ -4,7 +4,7 @@
 //   raft_snapshot-NANOSECONDS.snap                a snapshot, with `.age` appended if it is encrypted
 //   manifests/SNAPSHOT.json                       its manifest
 //   manifests/SNAPSHOT.damaged.json               a marker that says that it is damaged
-//   manifests/drill-TIME-RANDOM.json              the record of a drill
+//   manifests/drill-TIME-SUFFIX.json              the record of a drill
 //   manifests/catalog-REVISION.json               a revision of the catalog
 //
 // A snapshot can also have a *static name* from the configuration, which contains no time.
@@ -65,11 +65,13 @@ export function snapshotNameOf(file: string): string | undefined {
 }
 
 /**
- * Returns a name such as `drill-20260102T030405Z-1a2b3c.json`. The end is random, because several hosts can
- * finish a drill at the same time.
+ * Returns a name such as `drill-20260102T030405Z-678abc.json`. Its suffix starts with the milliseconds, so that
+ * the latest record sorts last. The end is random, because several hosts can finish a drill at the same time.
  */
 export function drillRecordName(time: Date): string {
-  return `drill-${formatCompactTime(time)}-${randomBytes(3).toString('hex')}.json`;
+  const milliseconds = String(time.getUTCMilliseconds()).padStart(3, '0');
+  const random = randomBytes(2).toString('hex').slice(0, 3);
+  return `drill-${formatCompactTime(time)}-${milliseconds}${random}.json`;
 }
 
 const DRILL_RECORD_NAME = /^drill-(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z-[0-9a-f]{6}\.json$/;

@@ -406,8 +406,8 @@ describe('junk at a destination with signatures', () => {
     const { aws, leader, standby, clock, put: putRecord } = await createCluster({}, true);
     await putRecord(drillRecordName(clock.now()), exampleDrillRecord(clock.now()));
     await runDaemons([leader, standby], 2.5 * HOUR_MS);
-    for (let count = 0; count < 10; count++)
-      addJunk(aws, `manifests/${drillRecordName(clock.now())}`, clock.now());
+    for (let ageMs = 0; ageMs < 10; ageMs++)
+      addJunk(aws, `manifests/${drillRecordName(new Date(clock.now().getTime() - ageMs))}`, clock.now());
     await runDaemons([leader, standby], HOUR_MS);
     expect([leader, standby].map(topicsOf)).toEqual([[], []]);
   });

@@ -10,6 +10,7 @@ import { NEVER_ABORTED } from '../../../../src/base/async/timeout.ts';
 import { keyPrefix } from '../../../../src/base/object-key.ts';
 import { listSnapshots } from '../../../../src/core/catalog/read/listing.ts';
 import { type Manifest, renderManifest } from '../../../../src/core/snapshot/manifest.ts';
+import { drillRecordName } from '../../../../src/core/snapshot/name.ts';
 import type { NewSnapshot } from '../../../../src/core/snapshot/receive.ts';
 import { Signatures } from '../../../../src/core/snapshot/signature.ts';
 import { verifySnapshot } from '../../../../src/core/snapshot/verify.ts';
@@ -456,6 +457,17 @@ describe('the record of a restore drill', () => {
     await expect(storeDrill(folder, file, { ...record, by: 'me' }, NEVER_ABORTED)).rejects.toMatchObject({
       code: 'storage_exists',
     });
+  });
+
+  it('counts as the latest even if other drills have ended earlier in the same second', async () => {
+    for (const offsetMs of [0, 1, 9, 10, 16, 99, 100, 256, 998, 999, 1000]) {
+      const now = new Date(Date.parse(record.at) + offsetMs);
+      const at = now.toISOString();
+      await storeDrill(folder, drillRecordName(now), { ...record, at }, NEVER_ABORTED);
+
+      const files = await listDrills(folder, NEVER_ABORTED);
+      expect((await readLatestDrill(folder, files, now, NEVER_ABORTED))?.record.at).toBe(at);
+    }
   });
 
   it('is only valid with a signature and under its own name', async () => {

@@ -186,12 +186,23 @@ it('takes one snapshot per interval on three nodes, and sends one alert when a p
   });
 
   // The cluster has no leader.
+  let sealed: readonly VaultNode[] = [];
   await disrupt({
     problem: 'vault',
     senders: hosts,
     isOutage: true,
-    begin: () => sealAll(cluster),
-    end: () => Promise.all(cluster.nodes.map(restart)),
+    async begin() {
+      sealed = await sealAll(cluster);
+    },
+    async end() {
+      // A node that was just unsealed names a former leader until the election is over. That can take longer than
+      // this test's grace period, so its daemon is paused meanwhile. Otherwise, it would stand in.
+      const paused = hosts.filter(({ node }) => sealed.includes(node));
+      for (const { daemon } of paused) daemon.signal('SIGSTOP');
+      await Promise.all(cluster.nodes.map(restart));
+      await cluster.leader();
+      for (const { daemon } of paused) daemon.signal('SIGCONT');
+    },
   });
 
   const codes = hosts.map(async ({ daemon }) => {
@@ -284,10 +295,12 @@ async function deleteOldest(minio: Minio, count: number): Promise<readonly strin
 }
 
 /** Seals two leaders in turn. A standby cannot be sealed, but without the other nodes it has no leader. */
-async function sealAll(cluster: VaultCluster): Promise<void> {
+async function sealAll(cluster: VaultCluster): Promise<readonly VaultNode[]> {
   const first = await cluster.leader();
   await first.seal();
-  await (await cluster.leader(first)).seal();
+  const second = await cluster.leader(first);
+  await second.seal();
+  return [first, second];
 }
 
 async function restart(node: VaultNode): Promise<void> {

@@ -1,6 +1,7 @@
 // Requests cost time and money, so a command only reads what its question needs.
 
 import { expect, it } from 'vitest';
+import { HOUR_MS } from '../../../src/base/units.ts';
 import { Bucket } from '../../support/catalog/bucket.ts';
 import { ProgramHost } from '../../support/catalog/program-host.ts';
 import { sharedVault } from '../../support/fixtures/program-fixture.ts';
@@ -24,6 +25,8 @@ async function createFixture() {
 
 it('sends at most 34 requests with --once, if ten snapshots are stored', async () => {
   const { leader, countRequests } = await createFixture();
+  // The check for mass deletions reads one manifest from each hour, so the test starts on the hour.
+  leader.clock.offsetMs = -(Date.now() % HOUR_MS);
   await leader.takeSnapshots(12);
   expect(await countRequests(leader, '--once')).toBeLessThanOrEqual(34);
 });

@@ -21,6 +21,8 @@ const run = promisify(execFile);
 const MB = 1_000_000;
 /** Vault's reserve on this disk is 5 MB. */
 const DISK_BYTES = 100 * MB;
+/** A write makes Vault copy the entries next to it, so large secrets would use up the disk in random steps. */
+const SECRET_BYTES = 20_000;
 
 const s3 = await sharedSeaweedfs({ checksSignatures: false });
 
@@ -44,7 +46,7 @@ const LAYOUTS = {
 async function createSharedDisk(layout: Layout, { dataMb = 2, freeMb = 26 } = {}) {
   const disk = await smallDisk(DISK_BYTES);
   const vault = await vaultForTest({ parentDirectory: disk });
-  await fillVault(vault, dataMb * MB);
+  await fillVault(vault, dataMb * MB, 'filling', SECRET_BYTES);
   const bucket = await Bucket.create(s3);
   const settings = {
     spool_path: join(disk, 'state'),
@@ -65,7 +67,7 @@ it('warns, then only stops the local snapshots, while Vault and the bucket conti
     alertsBeforeRun.push([...host.alerts]);
     const { problems } = await host.run('--once');
     failures.push(problems.find(({ topic }) => topic === undefined)?.message);
-    await vault.write(`filling/round-${round}`, { value: 'x'.repeat(20_000) });
+    await vault.write(`filling/round-${round}`, { value: 'x'.repeat(SECRET_BYTES) });
   }
 
   expect(await bucket.snapshots()).toHaveLength(15);

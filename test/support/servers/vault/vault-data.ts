@@ -7,13 +7,18 @@ const VALUE_BYTES = 800_000;
 const WRITERS = 4;
 
 /** Writes this many random bytes to a new KV secrets engine, so that a snapshot has about that size. */
-export async function fillVault(node: VaultNode, bytes: number, mount = 'filling'): Promise<void> {
+export async function fillVault(
+  node: VaultNode,
+  bytes: number,
+  mount = 'filling',
+  valueBytes = VALUE_BYTES,
+): Promise<void> {
   await node.write(`sys/mounts/${mount}`, { type: 'kv', options: { version: '1' } });
   let remainingBytes = bytes;
   let number = 0;
   const writer = async () => {
     while (remainingBytes > 0) {
-      const size = Math.min(VALUE_BYTES, remainingBytes);
+      const size = Math.min(valueBytes, remainingBytes);
       remainingBytes -= size;
       await node.write(`${mount}/value-${number++}`, {
         value: randomBytes(Math.ceil((size * 3) / 4)).toString('base64'),

@@ -19,7 +19,7 @@ import {
 } from '../../../support/fixtures/recovery-fixture.ts';
 import { createKeyPair } from '../../../support/fixtures/signing-keys.ts';
 import { onTestFinished } from '../../../support/helpers/test-end.ts';
-import { until } from '../../../support/helpers/wait.ts';
+import { hourlyButNotNow, until } from '../../../support/helpers/wait.ts';
 import { BUNDLE_COMMAND } from '../../../support/program/program.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
@@ -132,7 +132,8 @@ describe('restore with a single server', () => {
     const settings = JSON.parse(await readFile(daemonConfig, 'utf8'));
     const file = join(fixture.directory, 'signing.key');
     await writeFile(file, (await signingKey.read()).reveal(), { mode: 0o600 });
-    await writeFile(daemonConfig, JSON.stringify({ ...settings, signing_key: { file } }));
+    const frequency = hourlyButNotNow();
+    await writeFile(daemonConfig, JSON.stringify({ ...settings, frequency, signing_key: { file } }));
     await node.write('app/secret', { value: 'before' });
     const restored = await fixture.take();
     await node.write('app/secret', { value: 'after' });

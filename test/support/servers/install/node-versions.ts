@@ -7,7 +7,7 @@ import { cacheDirectory, createOnce } from './cache.ts';
 const run = promisify(execFile);
 
 /** The oldest supported version of Node, the one that this repository pins, and the latest one. */
-export const NODE_VERSIONS = ['22.18.0', '24.21.0', '26.10.0'] as const;
+export const NODE_VERSIONS = ['22.18.0', '24.24.0', '26.10.0'] as const;
 
 /** Resolves with the path of Node in exactly this version. Downloads it the first time. */
 export async function nodeBinary(version: (typeof NODE_VERSIONS)[number]): Promise<string> {

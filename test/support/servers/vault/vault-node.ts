@@ -33,7 +33,7 @@ export interface VaultNodeSettings {
   /** HCL that is appended to the configuration. */
   readonly extraConfig?: string | undefined;
   /** Additional environment variables. */
-  readonly env?: Readonly<Record<string, string>> | undefined;
+  readonly env?: NodeJS.ProcessEnv | undefined;
 }
 
 /**

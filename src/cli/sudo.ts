@@ -11,7 +11,7 @@ export const SUDO_VARIABLE = 'VAULT_SNAPSHOTD_SUDO';
 const CALLER_VARIABLE = /^(VAULT|BAO|AWS|AZURE|GOOGLE|INFISICAL|RESTIC|RUSTIC)_\w+$/;
 
 /** Matches the commands that manage the service, or repair the permissions of its files in one or several steps. */
-const ROOT_COMMAND = /^(sh -c ')?(systemctl|chmod|chown|chgrp|ln|cd) /;
+const ROOT_COMMAND = /^(sh -c ')?(systemctl|chmod|chgrp|install|setfacl) /;
 
 /** Returns `sudo` with its flags, or undefined if the operator has not typed it, as in the shell of `sudo -i`. */
 export function findSudoPrefix(host: Host): string | undefined {

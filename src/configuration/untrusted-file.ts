@@ -1,11 +1,12 @@
 import type { Stats } from 'node:fs';
-import { readlink } from 'node:fs/promises';
+import { stat } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { toShellWord, toSingleCommand } from '../base/text/shell-word.ts';
 import { findGroupName, findUserName, hasPrivateGroup } from '../base/users/accounts.ts';
-import { ALL_CAN_WRITE, GROUP_CAN_WRITE } from '../base/users/path-owner.ts';
+import { ALL_CAN_WRITE } from '../base/users/path-owner.ts';
 import { UntrustedFile } from '../base/users/trusted-file.ts';
 import { type Advice, advise, bareCommand, SnapshotError } from '../errors.ts';
+import { adviseIfReplaceable } from './file-repairs.ts';
 import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY } from './service.ts';
 
 export interface Distrust {
@@ -18,12 +19,10 @@ export interface Distrust {
 const GROUP_CAN_READ = 0o040;
 
 export async function explainDistrust(file: UntrustedFile): Promise<Distrust> {
-  const fix = advise`read it, and if it is what you expect, run this as root:
-    ${bareCommand(await buildRepairCommand(file))}`;
-  return { path: file.path, reason: await describeFlaw(file), fix };
+  return { path: file.path, reason: await describeFlaw(file), fix: await adviseOnRepair(file) };
 }
 
-/** Rethrows an error. An `UntrustedFile` becomes a refusal that, by default, says how to make the file root's. */
+/** Rethrows an error. An `UntrustedFile` becomes a refusal that, by default, says how to repair the file. */
 export async function refuseUntrustedFile(error: unknown, advice?: Advice): Promise<never> {
   if (!(error instanceof UntrustedFile)) throw error;
   const { path, reason, fix } = await explainDistrust(error);
@@ -41,25 +40,31 @@ async function describeFlaw({ stats, flaw, writer }: UntrustedFile): Promise<str
 }
 
 /**
- * Returns the command after which the file is trusted, and the daemon can still read it if it is the daemon's.
- * The owner could make the path lead to one of root's files before root runs the command. So `chown` gets `-h` and
- * `--from`. `chmod` has no such options, so it only runs if it is needed, and never gives all users a permission.
+ * The repair is a copy, because whoever has opened the file for writing can still write to it after `chown` or
+ * `chmod`. The copy belongs to the caller in the caller's own directory, and to root elsewhere.
  */
-async function buildRepairCommand({ path, stats, flaw }: UntrustedFile): Promise<string> {
-  const file = toShellWord(path);
-  if (flaw === 'writable') return `chmod go-w ${file}`;
-  // A link is created again, because its owner could change where it leads before it becomes root's.
-  if (stats.isSymbolicLink()) return `ln -sfT -- ${toShellWord(await readlink(path))} ${file}`;
+async function adviseOnRepair({ path, stats, trustedIds }: UntrustedFile): Promise<Advice> {
+  const directoryOwner = (await stat(dirname(path)).catch(() => undefined))?.uid ?? 0;
+  const owner = trustedIds.has(directoryOwner) ? directoryOwner : 0;
+  const guide = await adviseIfReplaceable(path, owner);
+  if (guide) return guide;
 
-  const gid = await findReadingGroup(path, stats);
-  const group = gid === undefined ? undefined : await findGroupName(gid);
-  const owner = toShellWord(await findUserName(stats.uid));
-  const chown = `chown -h --from=${owner} root${group ? `:${toShellWord(group)}` : ''} ${file}`;
+  const [file, copy] = [toShellWord(path), toShellWord(`${path}.new`)];
+  const flags = owner === 0 ? await flagsForRoot(path, stats) : await flagsForCaller(owner, stats);
+  const command = toSingleCommand(`install -T ${flags} ${file} ${copy}`, `mv -f ${copy} ${file}`);
+  return advise`replace the file with a copy, then check that the copy has what you expect. To copy it,
+    run this${owner === 0 ? ' as root' : ''}: ${bareCommand(command)}`;
+}
 
-  const changes: string[] = [];
-  if (group && (stats.mode & GROUP_CAN_READ) === 0) changes.push('g+r');
-  if (stats.mode & (GROUP_CAN_WRITE | ALL_CAN_WRITE)) changes.push('go-w');
-  return changes.length > 0 ? toSingleCommand(chown, `chmod ${changes.join()} ${file}`) : chown;
+async function flagsForRoot(path: string, stats: Stats): Promise<string> {
+  const readingGroup = await findReadingGroup(path, stats);
+  const mode = (stats.mode & 0o644) | (readingGroup === undefined ? 0 : GROUP_CAN_READ);
+  return `-m ${mode.toString(8)} -g ${toShellWord(await findGroupName(readingGroup ?? stats.gid))}`;
+}
+
+/** The copy gets another group, so that group must not inherit the permissions of the old one. */
+async function flagsForCaller(uid: number, stats: Stats): Promise<string> {
+  return `-m ${(stats.mode & 0o604).toString(8)} -o ${toShellWord(await findUserName(uid))}`;
 }
 
 /** Returns the group through which the daemon reads the file once it is root's, or undefined if it needs none. */

@@ -9,7 +9,7 @@ import { lstat, stat } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { SnapshotError } from '../../errors.ts';
 import { ignoreMissing, STICKY_BIT } from '../file-system.ts';
-import { listGroups, NOBODY, tryRunProgram, type User } from './accounts.ts';
+import { hasPrivateGroup, listGroups, NOBODY, tryRunProgram, type User } from './accounts.ts';
 import { walkPath } from './walk-path.ts';
 
 export const GROUP_CAN_WRITE = 0o020;
@@ -33,14 +33,32 @@ export async function protectsRootsFiles(directory: string): Promise<boolean> {
 }
 
 /**
+ * Whether anyone besides root and this user can make the path lead to another file, whoever owns the file itself.
+ * Unlike in `protectsRootsFiles`, a file directly in `/tmp` counts as replaceable, because it might not be root's.
+ */
+export async function canOthersReplace(filePath: string, trustedUid: number): Promise<boolean> {
+  let isInSharedDirectory = false;
+  for await (const { path, stats, isLast } of walkPath(filePath)) {
+    if (isLast || !stats) break;
+    if (stats.uid !== 0 && stats.uid !== trustedUid) return true;
+    if (stats.isSymbolicLink()) continue;
+
+    const writer = await findWriter(path, stats);
+    isInSharedDirectory =
+      writer !== undefined && !(writer.gid === stats.gid && (await hasPrivateGroup(stats)));
+    if (isInSharedDirectory && (stats.mode & STICKY_BIT) === 0) return true;
+  }
+  return isInSharedDirectory;
+}
+
+/**
  * Throws if another user can replace a program that root is about to run. `key` is the configuration key that
  * names the program.
  */
 export async function requireTrustedProgram(key: string, path: string): Promise<void> {
   if (!(await findNonRootOwner(path))) return;
   throw new SnapshotError('config_invalid', `${key}: root does not run ${path}: another user can change it`, {
-    advice:
-      'make root the owner of the program and of the directories above it, and let nobody else write to them',
+    advice: 'install the program as root, in a directory that only root can change, such as /usr/local/bin',
   });
 }
 

@@ -40,13 +40,22 @@ export class UntrustedFile extends Error {
   readonly flaw: 'owner' | 'writable';
   /** The user who can change it. If that is a whole group or everyone, `nobody` stands in for them. */
   readonly writer: User;
+  /** The users whose files would have been trusted. */
+  readonly trustedIds: ReadonlySet<number>;
 
-  constructor(path: string, stats: Stats, flaw: UntrustedFile['flaw'], writer: User) {
+  constructor(
+    path: string,
+    stats: Stats,
+    flaw: UntrustedFile['flaw'],
+    writer: User,
+    trustedIds: ReadonlySet<number>,
+  ) {
     super(`${path}: another user can change it`);
     this.path = path;
     this.stats = stats;
     this.flaw = flaw;
     this.writer = writer;
+    this.trustedIds = trustedIds;
   }
 }
 
@@ -57,7 +66,7 @@ export async function readTrustedFile(path: string, trustedUsers: TrustedUsers):
   if (trustedUsers === 'everyone') return await readFile(path);
   const requireTrustedOwner = async (ownedPath: string, stats: Stats) => {
     if (trustedUsers.ids.has(stats.uid)) return;
-    throw new UntrustedFile(ownedPath, stats, 'owner', await findOwnerWithGroup(stats));
+    throw new UntrustedFile(ownedPath, stats, 'owner', await findOwnerWithGroup(stats), trustedUsers.ids);
   };
 
   const { realPath, links } = isOwnDescriptor(path)
@@ -75,7 +84,8 @@ export async function readTrustedFile(path: string, trustedUsers: TrustedUsers):
   const isPrivateGroup = writer?.gid === stats.gid && (await hasPrivateGroup(stats));
   // Kubernetes gives the files of a Secret or a ConfigMap to the pod's `fsGroup` as writable, but mounts them read-only.
   const isPodVolume = writer && trustedUsers.isInPod && (await isOnReadOnlyMount(realPath));
-  if (writer && !isPrivateGroup && !isPodVolume) throw new UntrustedFile(realPath, stats, 'writable', writer);
+  if (writer && !isPrivateGroup && !isPodVolume)
+    throw new UntrustedFile(realPath, stats, 'writable', writer, trustedUsers.ids);
   return await file.readFile();
 }
 
@@ -117,7 +127,13 @@ export async function openTrustedDirectory(
   const { realPath, links } = await resolveLinks(path);
   const foreign = links.find(({ stats }) => !trustedIds.has(stats.uid));
   if (foreign)
-    throw new UntrustedFile(foreign.path, foreign.stats, 'owner', await findOwnerWithGroup(foreign.stats));
+    throw new UntrustedFile(
+      foreign.path,
+      foreign.stats,
+      'owner',
+      await findOwnerWithGroup(foreign.stats),
+      trustedIds,
+    );
   return await openWithoutLinks(realPath, ONLY_AS_PATH | constants.O_DIRECTORY);
 }
 

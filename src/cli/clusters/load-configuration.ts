@@ -26,7 +26,7 @@ import {
   RECOVERY_CONFIG_PATH,
 } from '../context.ts';
 import { handlesKeys } from '../program.ts';
-import { readInheritedDistrust } from '../root/inherited-distrust.ts';
+import { findCallerUid, readInheritedVerdict } from '../root/inherited-distrust.ts';
 
 /**
  * Returns the path of the configuration file: the JSON file, or the YAML file if only that exists. Without
@@ -88,6 +88,7 @@ export async function loadConfiguration(
     env,
     isForRuns,
     clock: host.clock,
+    callerUid: findCallerUid(host),
     ...overrides,
   }).catch((error: unknown) =>
     refuseUntrustedFile(withAccessAdvice(withMissingFileAdvice(error, flags), host)),
@@ -153,7 +154,7 @@ function isPrivateDirectoryClosed(): boolean {
  */
 function withAccessAdvice(error: unknown, host: Host): unknown {
   if (!(error instanceof SnapshotError && isFileSystemError(error.cause, 'EACCES'))) return error;
-  const distrust = readInheritedDistrust(host);
+  const distrust = readInheritedVerdict(host)?.distrust;
   if (distrust)
     return error.reworded({ advice: advise`root does not trust ${distrust.path}: ${distrust.fix}` });
   const isService = host.userName === 'vault-snapshotd' || host.env.INVOCATION_ID !== undefined;

@@ -15,6 +15,7 @@ import type { DriverDefinition } from '../../core/storage/contract.ts';
 import type { SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { CommandContext } from '../context.ts';
+import { findCallerUid } from '../root/inherited-distrust.ts';
 import { printSeriousWarnings, withSelection } from '../selection.ts';
 import { askForKeys } from './key-prompt.ts';
 import { readKeys, type WhenKeysAreMissing } from './read-keys.ts';
@@ -45,5 +46,5 @@ export async function withRecovery<Result>(
 /** Warns if other users can read a file in `--keys`. */
 async function warnOfReadableKeyFiles({ flags, host }: CommandContext): Promise<void> {
   const keyFiles = new Map(flags.keys?.map((file) => [file, ['unseal keys']]));
-  printSeriousWarnings(await findWorldReadableSecrets(keyFiles, host.env), host);
+  printSeriousWarnings(await findWorldReadableSecrets(keyFiles, host.env, findCallerUid(host)), host);
 }

@@ -12,16 +12,18 @@
 
 import { existsSync } from 'node:fs';
 import { type Host, TERMINAL_WIDTH_VARIABLE } from '../../base/host.ts';
+import type { Note } from '../../base/note.ts';
 import { findUserName, type User } from '../../base/users/accounts.ts';
 import { isOwnDescriptor, trustedUsersOf, type UntrustedFile } from '../../base/users/trusted-file.ts';
+import { checkServerRestart } from '../../check/check-server-restart.ts';
 import { findUntrustedFile } from '../../configuration/load.ts';
 import { findDaemonAccount, isServiceFile } from '../../configuration/service.ts';
-import { type Distrust, explainDistrust } from '../../configuration/untrusted-file.ts';
+import { explainDistrust } from '../../configuration/untrusted-file.ts';
 import { findConfig, sourceOf } from '../clusters/load-configuration.ts';
 import { type Flags, type ParsedCommand, RECOVERY_CONFIG_PATH } from '../context.ts';
 import { handlesKeys } from '../program.ts';
 import { findSudoPrefix, SUDO_VARIABLE } from '../sudo.ts';
-import { passOnDistrust } from './inherited-distrust.ts';
+import { passOnVerdict } from './inherited-distrust.ts';
 import { runAsService } from './run-as-service.ts';
 import { runAsUser } from './run-as-user.ts';
 
@@ -41,9 +43,7 @@ export async function dropRoot(command: ParsedCommand, host: Host): Promise<numb
   const isOnTerminal = host.isStdoutTerminal && host.isStderrTerminal;
   const sudo = findSudoPrefix(host);
   const variables = {
-    ...passOnDistrust(
-      distrust ?? (name === 'check' ? await findFileThatRecoveriesRefuse(flags, host) : undefined),
-    ),
+    ...passOnVerdict({ distrust, notes: name === 'check' ? await inspectHost(flags, host) : [] }),
     ...(isOnTerminal && { [TERMINAL_WIDTH_VARIABLE]: String(host.columns()) }),
     ...(sudo && { [SUDO_VARIABLE]: sudo }),
   };
@@ -58,14 +58,22 @@ export async function dropRoot(command: ParsedCommand, host: Host): Promise<numb
   return await runAsUser(user, config, host, variables);
 }
 
-/** Returns the first file that a recovery would refuse, if it used the same `--config` as this command. */
-export async function findFileThatRecoveriesRefuse(flags: Flags, host: Host): Promise<Distrust | undefined> {
+/** Returns the problems for `check` that the service could not see, because its unit hides all other users. */
+export async function inspectHost(flags: Flags, host: Host): Promise<readonly Note[]> {
+  const blockers = host.isRoot ? await checkServerRestart(findConfig(flags)) : [];
+  return [...blockers, ...(await warnIfUntrusted(flags, host))];
+}
+
+/** Warns about a file that a recovery would refuse, so that nobody finds out during an outage. */
+async function warnIfUntrusted(flags: Flags, host: Host): Promise<readonly Note[]> {
   const isDefault = findConfig(flags) === findConfig({});
   const untrusted = await findFirstUntrusted(
     findConfig(isDefault ? { config: RECOVERY_CONFIG_PATH } : flags),
     host,
   );
-  return untrusted && (await explainDistrust(untrusted));
+  if (!untrusted) return [];
+  const { path, reason, fix } = await explainDistrust(untrusted);
+  return [{ message: `${path}: recoveries will refuse this file, because ${reason}`, fix }];
 }
 
 async function findFirstUntrusted(config: string, host: Host): Promise<UntrustedFile | undefined> {

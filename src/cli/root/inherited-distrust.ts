@@ -2,25 +2,45 @@
 // not find that out itself: it trusts its own user's files, and in the systemd unit it cannot see their owners.
 
 import * as v from 'valibot';
-import type { Host } from '../../base/host.ts';
-import { parseJson, TextPartsSchema, tryParse } from '../../base/schema.ts';
+import { type Host, isJournal } from '../../base/host.ts';
+import type { Note } from '../../base/note.ts';
+import { ErrorCodeSchema, parseJson, TextPartsSchema, tryParse } from '../../base/schema.ts';
 import type { Distrust } from '../../configuration/untrusted-file.ts';
 import { RichText, textPartsOf } from '../../errors.ts';
 
+/** What root has found out about the files. */
+interface Verdict {
+  /** The first file of the command's configuration that root does not trust. */
+  readonly distrust?: Distrust | undefined;
+  /** The result of `inspectHost`. Only `check` has any. */
+  readonly notes: readonly Note[];
+}
+
 const VARIABLE = 'VAULT_SNAPSHOTD_DISTRUST';
-const DistrustSchema = v.object({ path: v.string(), reason: v.string(), fix: TextPartsSchema });
+const FixSchema = v.pipe(
+  TextPartsSchema,
+  v.transform((parts) => new RichText(parts)),
+);
+const VerdictSchema = v.object({
+  distrust: v.optional(v.object({ path: v.string(), reason: v.string(), fix: FixSchema })),
+  notes: v.array(v.object({ code: v.exactOptional(ErrorCodeSchema), message: v.string(), fix: FixSchema })),
+});
 
-/** Returns the variable for the new process. Without `distrust`, it says that root trusts all files. */
-export function passOnDistrust(distrust: Distrust | undefined): Record<string, string> {
-  return { [VARIABLE]: JSON.stringify(distrust ? { ...distrust, fix: textPartsOf(distrust.fix) } : null) };
+/** Returns the variable for the new process. */
+export function passOnVerdict({ distrust, notes }: Verdict): Record<string, string> {
+  const verdict = {
+    distrust: distrust && { ...distrust, fix: textPartsOf(distrust.fix) },
+    notes: notes.map((note) => ({ ...note, fix: textPartsOf(note.fix) })),
+  };
+  return { [VARIABLE]: JSON.stringify(verdict) };
 }
 
-/** Whether root has checked the files for this process. */
-export function hasInheritedVerdict({ env }: Host): boolean {
-  return env[VARIABLE] !== undefined;
+/** Returns undefined unless root has started this process. */
+export function readInheritedVerdict({ env }: Host): Verdict | undefined {
+  return tryParse(VerdictSchema, parseJson(env[VARIABLE] ?? 'null'));
 }
 
-export function readInheritedDistrust({ env }: Host): Distrust | undefined {
-  const distrust = tryParse(DistrustSchema, parseJson(env[VARIABLE] ?? 'null'));
-  return distrust && { ...distrust, fix: new RichText(distrust.fix) };
+/** Returns the user who will run the fixes that this process prints. For a service, that is root. */
+export function findCallerUid(host: Host): number {
+  return readInheritedVerdict(host) || isJournal(host) ? 0 : Number(host.env.SUDO_UID ?? host.uid);
 }

@@ -4,14 +4,23 @@
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { Host } from '../../base/host.ts';
+import { OPEN_PRIVATE_DIRECTORY } from '../../configuration/file-repairs.ts';
 import { selectSettingVariables } from '../../configuration/keys/variables.ts';
-import { buildServiceCommand, findServiceName } from '../../configuration/service.ts';
+import {
+  buildServiceCommand,
+  findServiceName,
+  OLD_UNIT,
+  PRIVATE_DIRECTORY,
+  VAULT_DIRECTORY,
+} from '../../configuration/service.ts';
 import { advise, quotedCommand, SnapshotError } from '../../errors.ts';
 import { findConfig } from '../clusters/load-configuration.ts';
 import type { ParsedCommand } from '../context.ts';
 
 /** Exit codes from this value up mean that systemd could not start the command. */
 const FIRST_SYSTEMD_EXIT_CODE = 200;
+/** With this code, systemd could not enter the unit's "WorkingDirectory=". */
+const EXIT_CHDIR = 200;
 
 const SERVICE_COMMANDS = new Set([
   'daemon',
@@ -51,6 +60,11 @@ export async function runAsService(
   const [code] = (await once(child, 'close')) as [number | null];
   if (code === null || code < FIRST_SYSTEMD_EXIT_CODE) return code ?? 1;
   const service = await findServiceName();
+  if (code === EXIT_CHDIR && service !== OLD_UNIT)
+    throw new SnapshotError('config_invalid', `${service} cannot enter ${PRIVATE_DIRECTORY}`, {
+      advice: advise`if a link in ${VAULT_DIRECTORY} leads there, delete it, and find out who has created it.
+        Otherwise, run this as root: ${OPEN_PRIVATE_DIRECTORY}`,
+    });
   throw new SnapshotError('config_invalid', `${service} cannot start (exit code ${code})`, {
     advice: advise`a user, path or credential in the unit might not exist, or it cannot run
         ${host.command[0]!}: see ${quotedCommand(`systemctl cat ${service}`)} and the journal`,

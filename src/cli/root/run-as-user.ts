@@ -7,6 +7,7 @@ import type { Host } from '../../base/host.ts';
 import type { Environment } from '../../base/secret.ts';
 import { findAccount, type User } from '../../base/users/accounts.ts';
 import { startAsUser } from '../../base/users/switch-user.ts';
+import { REPLACEABLE_FILE_GUIDE } from '../../configuration/file-repairs.ts';
 import {
   findUnknownVariables,
   listKeyVariables,
@@ -16,7 +17,7 @@ import { mightContainSecret } from '../../configuration/parse/apply-variables.ts
 import { findOldUnitDirectory } from '../../configuration/service.ts';
 import { prepareStateDirectoryFor } from '../../configuration/state-directory.ts';
 import { DRIVERS } from '../../drivers/drivers.ts';
-import { SnapshotError } from '../../errors.ts';
+import { advise, SnapshotError } from '../../errors.ts';
 
 /** The variables of root that the other user gets, because they are not secret. */
 const PUBLIC_VARIABLES = [
@@ -79,7 +80,7 @@ function selectSettings(env: Environment): Environment {
     if (text === undefined) continue;
     if (mightContainSecret(text, variable))
       throw new SnapshotError('refused', `${variable.name}: root does not pass a secret to another user`, {
-        advice: 'make root the owner of that file, or run this as the other user',
+        advice: advise`run this as the other user, or repair that file (${REPLACEABLE_FILE_GUIDE})`,
       });
     settings[variable.name] = text;
   }

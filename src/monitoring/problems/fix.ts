@@ -11,6 +11,7 @@ import {
   cli,
   editOwnCommands,
   quotedCommand,
+  RichText,
   readsConfiguration,
   textPartsOf,
 } from '../../errors.ts';
@@ -57,7 +58,10 @@ export function addRetry(advice: Advice, state: ClusterState, command: RetryComm
 
 export function addReload(advice: Advice, state: ClusterState): Advice {
   const reload = describeReload(state);
-  return reload === undefined ? advice : advise`${advice}. To apply the change, ${reload}`;
+  if (reload === undefined) return advice;
+  // Without its quotes, a command that has ended the advice would now seem to include the period.
+  const quoted = new RichText(textPartsOf(advice).map(({ is_bare: _, ...part }) => part));
+  return advise`${quoted}. To apply the change, ${reload}`;
 }
 
 /**

@@ -30,9 +30,9 @@ it.each([
   expect(await runCommand(args, { isStdinTerminal: true, env: { VAULT_TOKEN: 'operator' } })).toEqual({
     code: 5,
     stdout: '',
-    stderr: `vault-snapshotd: ${config}: not trusted, because all users can write to it (refused)
-fix: read it, and if it is what you expect, run this as root: chmod go-w ${config}
-`,
+    stderr: expect.stringContaining(
+      `vault-snapshotd: ${config}: not trusted, because all users can write to it (refused)\nfix: replace the file`,
+    ),
   });
   expect(vault.requests).toEqual([]);
 });
@@ -61,7 +61,7 @@ it.each([
   const [note] = await checkNotes();
   expect(note.message).toBe(`${file}: recoveries will refuse this file, because all users can write to it`);
 
-  await promisify(execFile)('sh', ['-c', note.fix.split('as root: ')[1]]);
+  await promisify(execFile)('sh', ['-c', note.fix.replace(/.*run this( as root)?: /, '')]);
   expect(await checkNotes()).toEqual([]);
   expect((await run('drill')).stderr).not.toContain('not trusted');
 });

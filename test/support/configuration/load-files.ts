@@ -51,6 +51,7 @@ export async function writeAndLoad(
       path: join(directory, first),
       env,
       kinds: DRIVERS,
+      callerUid: process.getuid!(),
       ...options,
     });
     const [only] = loaded.clusters;

@@ -126,6 +126,11 @@ export class ReadmeHost {
     return new Terminal(['nsenter', ...args], { PATH: '/usr/sbin:/usr/bin' }, columns);
   }
 
+  async unsealVault(): Promise<void> {
+    for (const key of this.unsealKeys) await this.must(`vault operator unseal ${key}`);
+    await until('Vault to become active', () => this.must('vault policy list'));
+  }
+
   async #addUser(): Promise<void> {
     const { system } = this;
     await system.must('useradd', '--create-home', USER);
@@ -164,8 +169,7 @@ export class ReadmeHost {
   async #unsealVault(unsealKeys: readonly string[], token: string): Promise<void> {
     this.#token = token;
     this.unsealKeys = unsealKeys;
-    for (const key of this.unsealKeys) await this.must(`vault operator unseal ${key}`);
-    await until('Vault to become active', () => this.must('vault policy list'));
+    await this.unsealVault();
   }
 
   async #startWebhook(): Promise<void> {

@@ -123,8 +123,8 @@ it('runs a hand-written configuration, and recommends a safer place for it', asy
 
   await host.must(findCommands('secrets.md', 'vault policy write'));
   await writeConfiguration(host, await host.must(findCommands('secrets.md', 'vault auth enable approle')));
-  await addVariables(host, '/etc/vault.d');
-  const checked = await host.must(findCommands('moving-over.md', 'chgrp -h'));
+  await addVariables(host);
+  const checked = await host.must(findCommands('moving-over.md', 'install -T'));
   expect(checked).toContain('fix: move the configuration to /etc/vault-snapshotd');
   await host.must('sudo vault-snapshotd check --send-alert && sudo systemctl enable --now vault-snapshotd');
   await takeSecondSnapshot(host);
@@ -148,7 +148,8 @@ it('runs a hand-written configuration, and recommends a safer place for it', asy
 
   const move = findCommands('config.md', 'iflag=nofollow');
   await host.must(`${move}\n${move.replaceAll('.json', '.env')}`);
-  await host.must('sudo systemctl stop vault-snapshotd && sudo chmod 0700 /etc/vault-snapshotd');
+  await host.must('sudo systemctl stop vault-snapshotd');
+  await expectSecretsToBeHidden(host);
   expect(await host.must('sudo vault-snapshotd check')).not.toContain('/etc/vault.d');
   await expectSnapshotsToOutliveState(host, name);
 });
@@ -379,21 +380,25 @@ async function follow(host: ReadmeHost, { commands, when, shown }: Block): Promi
 }
 
 /** Writes the configuration in docs/moving-over.md as an editor would, with the IDs that Vault has printed. */
-async function writeConfiguration({ system }: ReadmeHost, printed: string): Promise<void> {
+async function writeConfiguration(host: ReadmeHost, printed: string): Promise<void> {
   const values = { ...PLACEHOLDERS, ...readIds(printed) };
   const guide = readFileSync(join(ROOT, 'docs/moving-over.md'), 'utf8');
-  const [, path = '', example = ''] = /the daemon reads `(\S+)`.*?```json\n(.*?)```/s.exec(guide) ?? [];
-  await writeFile(system.path(path), fill(example, values), { mode: 0o644 });
+  const [, example = ''] = /## Write the file yourself.*?```json\n(.*?)```/s.exec(guide) ?? [];
+  await host.must(`cat >snapshot.json <<'EOT'\n${fill(example, values)}EOT`);
 }
 
-/** Everyone can read the new `snapshot.env`. The fix for that must not lock the service out. */
-async function addVariables(host: ReadmeHost, directory: string): Promise<void> {
-  const variables = `${S3_ENDPOINT}
+async function addVariables(host: ReadmeHost): Promise<void> {
+  await host.must(`sudo install -m 0640 -g vault-snapshotd /dev/stdin /etc/vault.d/snapshot.env <<'EOT'
+${S3_ENDPOINT}
 AWS_ACCESS_KEY_ID=${S3_KEYS.id}
 AWS_SECRET_ACCESS_KEY=${S3_KEYS.secret}
 VAULT_SNAPSHOTD_NOTIFY_WEBHOOK=${WEBHOOK_URL}
-`;
-  await writeFile(host.system.path(`${directory}/snapshot.env`), variables, { mode: 0o644 });
+EOT`);
+}
+
+/** Everyone can read a new `snapshot.env`. The fix for that must not lock the service out. */
+async function expectSecretsToBeHidden(host: ReadmeHost): Promise<void> {
+  await host.must('sudo sh -c "cd /etc/vault-snapshotd; chmod 0755 .; chown root: *.env; chmod 0644 *.env"');
   const { stdout, stderr } = await host.type('sudo vault-snapshotd check');
   const [, fix] = /fix: run (.*snapshot\.env')$/m.exec(`${stdout}${stderr}`) ?? [];
   expect(fix, `${stdout}${stderr}`).toBeDefined();

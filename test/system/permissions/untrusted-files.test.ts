@@ -30,6 +30,7 @@ const ROOT_SECRET = 'secret-of-root';
 const PATH = `${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`;
 
 const OWNED_BY_OTHER_USER = 'it belongs to the user "daemon"';
+const GUIDE_FIX = /another user can replace this file, so follow the guide .*\/docs\/config\.md#if-another/;
 
 /**
  * Creates root's home directory, and in it `theirs/`. That directory and its files belong to the other user.
@@ -105,9 +106,9 @@ describe('a file', () => {
   /** Returns what a recovery prints if it refuses the configuration, or undefined if it trusts it. */
   async function findRefusal({ run }: Fixture, config: string, env?: NodeJS.ProcessEnv) {
     const output = await run('drill', config, env);
-    const [, fact, command] = /: (.*: not trusted, .*) \(refused\)\nfix: .* as root: (.*)/.exec(output) ?? [];
+    const [, fact, fix = ''] = /: (.*: not trusted, .*) \(refused\)\nfix: (.*)/.exec(output) ?? [];
     if (fact === undefined) expect(output).toContain('(not_found)');
-    return fact && { fact, command: command! };
+    return fact && { fact, fix, command: /run this(?: as root)?: (.*)/.exec(fix)?.[1] };
   }
 
   it.each([
@@ -116,10 +117,6 @@ describe('a file', () => {
     ['chgrp disk $0 && chmod g+w', 'the group "disk" can write to it'],
     ['chmod o+w', 'all users can write to it'],
     ['setfacl -m u:daemon:rw', 'its group, or a user in its ACL, can write to it'],
-    [
-      'mv $0 $0.real && ln -s $0.real $0 && chown -h daemon',
-      'it is a link that belongs to the user "daemon"',
-    ],
   ])('is not trusted after "%s", until root has run the fix', async (change, reason) => {
     const fixture = await createFixture();
     const config = await fixture.write('root.json', fixture.destination);
@@ -128,6 +125,39 @@ describe('a file', () => {
     expect(fact).toBe(`${config}: not trusted, because ${reason}`);
     await exec('sh', ['-c', command]);
     expect(await findRefusal(fixture, config)).toBeUndefined();
+  });
+
+  it.each([
+    ["another user's directory", 'chown daemon $0/directory'],
+    ["a directory below another user's", 'chown daemon $0'],
+    ['a directory like /tmp', 'chmod 1777 $0/directory'],
+    ['a directory that a group can change', 'chgrp disk $0/directory && chmod g+w $0/directory'],
+    ['a directory with an ACL', 'setfacl -m u:daemon:rwx $0/directory'],
+    [
+      "root's directory, if it is another user's link",
+      'cd $0/directory; mv a.json b; ln -s b a.json; chown -h daemon *',
+    ],
+  ])('gets a link to the guide instead of a command in %s', async (_, change) => {
+    const fixture = await createFixture();
+    const config = await fixture.write('outer/directory/a.json', fixture.destination);
+    await exec('sh', ['-ec', `chown daemon ${config}; ${change}`, join(fixture.home, 'outer')]);
+    expect(await findRefusal(fixture, config)).toMatchObject({
+      fix: expect.stringMatching(GUIDE_FIX),
+      command: undefined,
+    });
+  });
+
+  it("gets a copy that belongs to the caller of sudo in that user's own directory", async () => {
+    const fixture = await createFixture();
+    const config = await fixture.write('theirs/snapshot.json', fixture.destination, 0o640);
+    await chown(config, NOBODY, NOBODY);
+    // Many distributions let a user's private group write to that user's directories.
+    await chmod(fixture.theirs, 0o775);
+    const env = { SUDO_UID: String(OTHER_USER) };
+    const { command = '' } = (await findRefusal(fixture, config, env)) || {};
+    await exec('sh', ['-c', command]);
+    expect(await stat(config)).toMatchObject({ uid: OTHER_USER, mode: 0o100600 });
+    expect(await findRefusal(fixture, config, env)).toBeUndefined();
   });
 
   it("is trusted if it is root's, even in another user's directory or behind root's link there", async () => {
@@ -320,7 +350,7 @@ describe('a command that handles keys', () => {
     expect(outputs.drill).toContain(refusal(base));
     // The fix must not be to let the other user read root's file.
     expect(outputs.check).toContain(`${config}: permission denied`);
-    expect(outputs.check).toContain(`fix: root does not trust ${base}: read it`);
+    expect(outputs.check).toContain(`fix: root does not trust ${base}: another user can replace`);
   });
 });
 
@@ -929,10 +959,12 @@ describe("a fix for a file's permissions", () => {
     expect(output).not.toContain('chgrp');
   });
 
-  it.each(DISGUISES)('names the file that it really changes instead of %s', async (path) => {
+  it.each(DISGUISES)('does not change a file of root that all users can read as %s', async (path) => {
     const fixture = await createPrivateFile(0o644);
     await fixture.write('theirs/snapshot.json', { token_path: path, ...fixture.destination });
-    expect(await runOnHost(fixture, 'check --offline')).toContain('fix: run chmod o-rwx /etc/private\n');
+    const output = await runOnHost(fixture, 'check --offline');
+    expect(output).toContain(`all users on this host can read token_path in ${path}`);
+    expect(output).not.toContain('chmod');
   });
 
   it("does not share root's file if the other user turns a directory into a link first", async () => {
@@ -971,7 +1003,7 @@ describe("a fix for a file's permissions", () => {
     await exec('mv', ['snapshot.env', 'ca.pem'], { cwd: theirs, uid: OTHER_USER });
     await link('/etc/vault-snapshotd/unseal-keys', 'theirs/snapshot.env');
     await runOnHost(fixture, '', {}, ['sh', '-c', command]);
-    expect(command).toContain('chgrp');
+    expect(output).toMatch(GUIDE_FIX);
     expect(await stat(secret), output).toMatchObject({ uid: 0, gid: 0 });
   });
 
@@ -997,8 +1029,8 @@ describe("a fix for a file's permissions", () => {
 
   it('does not run a command in the name of the file', async () => {
     const { destination, write, run } = await createFixture();
-    const token = await write('theirs/token;id', 'theirs');
-    const config = await write('theirs/snapshot.json', { token_path: token, ...destination });
+    const token = await write('token;id', 'token');
+    const config = await write('root.json', { token_path: token, ...destination });
     expect(await run('check --offline', config)).toContain(`fix: run chmod o-rwx '${token}'\n`);
   });
 });
@@ -1020,10 +1052,11 @@ it('works as root if the user "vault" owns /etc/vault.d, and recovers after the 
 
   await run('snapshot');
   expect(await run('list')).toContain('raft_snapshot-');
-  expect(await run('check')).toContain(
-    `run this as root: sh -c 'chown -h --from=daemon root:daemon /etc/vault.d/snapshot.json && chmod g+r /etc/vault.d/snapshot.json'"`,
-  );
-  await chown(config, 0, OTHER_USER);
+  expect(await run('check')).toContain('another user can replace this file');
+  await chown(dirname(config), 0, 0);
+  const [, command = ''] = /run this as root: ([^"]*)"/.exec(await run('check')) ?? [];
+  await runOnHost(fixture, '', {}, ['sh', '-c', command]);
+  expect(await stat(config)).toMatchObject({ uid: 0, gid: OTHER_USER, mode: 0o100640 });
   expect(await run('check')).not.toContain('recoveries will refuse');
   await run('restore --dry-run');
   await node.request('DELETE', 'app/db', undefined, node.rootToken);

@@ -45,7 +45,7 @@ beforeAll(async () => {
   await writeFile(fixture.system.path('/etc/systemd/system/snapshot.service'), OLD_UNIT);
   await shell(`systemctl disable vault-snapshotd
     useradd --system --uid 700 --no-create-home vault
-    chown vault: /etc/vault.d /srv/vault-snapshots`);
+    chown vault: /srv/vault-snapshots`);
 });
 
 beforeEach(async () => {
@@ -53,6 +53,8 @@ beforeEach(async () => {
   await shell(`systemctl stop snapshot
     systemctl reset-failed
     rm -rf /srv/vault-snapshots/* /var/lib/vault-snapshotd* /var/tmp/vault-snapshotd* /home/vault ${CONFIG} ${AGENT}
+    rm -f /etc/vault-snapshotd/*
+    chown vault: /etc/vault.d
     install -m 0600 -o vault -g vault /dev/null ${CONFIG}
     install /usr/bin/vault-snapshotd ${AGENT}`);
   await configure();
@@ -116,10 +118,14 @@ describe('the unit of the Lucretius agent', () => {
   });
 
   it('still works after following the advice of "check"', async () => {
+    expect(await shell('vault-snapshotd check')).toContain('another user can replace this file');
+    await shell('chown root /etc/vault.d');
     // The daemon is not running yet, and the user of our own unit exists, too.
     const checked = await shell('vault-snapshotd check');
     const [, fix = ''] = /run this as root: (.*)/.exec(checked) ?? [];
-    expect(fix).toBe(`sh -c 'chown -h --from=vault root:vault ${CONFIG} && chmod g+r ${CONFIG}'`);
+    expect(fix).toBe(
+      `sh -c 'install -T -m 640 -g vault ${CONFIG} ${CONFIG}.new && mv -f ${CONFIG}.new ${CONFIG}'`,
+    );
     await shell(fix);
     await start();
     const restore = `VAULT_TOKEN=${fixture.vault.rootToken} vault-snapshotd restore --dry-run`;
@@ -134,11 +140,21 @@ describe('the unit of the Lucretius agent', () => {
     expect(await countSnapshots()).toBe(1);
   });
 
+  it("recovers with the guide's copy for recoveries, while the daemon keeps its own file", async () => {
+    await start();
+    const [, copy] = await readGuide();
+    await shell(copy!.commands);
+
+    expect(await shell('vault-snapshotd check')).not.toContain('recoveries will refuse');
+    const restore = `VAULT_TOKEN=${fixture.vault.rootToken} vault-snapshotd restore --dry-run`;
+    expect(await shell(restore)).toContain('nothing was changed: this was a dry run');
+    await restart();
+  });
+
   it('gets no advice to move the configuration, without which it does not start', async () => {
     await shell('chown nobody /etc/vault.d');
-    onTestFinished(async () => void (await shell('chown vault /etc/vault.d')));
     expect(await shell('vault-snapshotd check --offline')).toContain(
-      'fix: make root the owner of /etc/vault.d\n',
+      'fix: follow the guide, and leave the configuration where it is',
     );
   });
 
@@ -148,7 +164,9 @@ describe('the unit of the Lucretius agent', () => {
     await shell(`for file in ${moved}; do mv $file $file.off; done; systemctl daemon-reload`);
     onTestFinished(async () => void (await shell(`for file in ${moved}; do mv $file.off $file; done`)));
 
-    expect(await shell(`${AGENT} check`)).toContain('root:vault');
+    await shell('chown root /etc/vault.d');
+    expect(await shell(`${AGENT} check`)).toContain('-g vault ');
+    await shell('chown vault /etc/vault.d');
     await start();
 
     for (const owner of ['vault', 'root']) {
@@ -162,12 +180,13 @@ describe('the unit of the Lucretius agent', () => {
 
   it('is ignored while it runs the old agent, until the commands in the guide replace that', async () => {
     await shell(`printf '#!/bin/sh\\nexec sleep infinity\\n' >${AGENT}; systemctl start snapshot`);
+    await shell(`chown root /etc/vault.d; chmod 0644 ${CONFIG}`);
     const { stdout } = await fixture.system.run('vault-snapshotd', 'check', '--offline');
-    expect(stdout).toContain('root:vault-snapshotd ');
+    expect(stdout).toContain('-g vault-snapshotd ');
+    await shell(`chmod 0600 ${CONFIG}`);
 
-    const guide = await readFile(join(ROOT, 'docs/moving-over.md'), 'utf8');
-    const [replace] = blocksOf(guide.slice(guide.indexOf('### Keep the old unit')));
-    expect(await shell(replace!.commands)).toContain('root:vault ');
+    const [replace] = await readGuide();
+    expect(await shell(replace!.commands)).toContain('-g vault ');
     await untilReady();
   });
 });
@@ -225,6 +244,11 @@ describe('the fallback directory', () => {
 
 async function shell(script: string): Promise<string> {
   return await fixture.system.must('sh', '-ec', script);
+}
+
+async function readGuide() {
+  const guide = await readFile(join(ROOT, 'docs/moving-over.md'), 'utf8');
+  return blocksOf(guide.slice(guide.indexOf('### Keep the old unit')));
 }
 
 async function configure(settings: Readonly<Record<string, unknown>> = {}): Promise<void> {

@@ -41,7 +41,6 @@ it('restores a snapshot from S3 with the drill unit, and stores the record', asy
 
   // This is "Drill every week" in docs/prepare-recovery.md, for snapshots that are not signed.
   const settings = { aws_storage, recovery: { shares: [{ credential: 'unseal-keys' }] } };
-  await system.must('install', '-d', '-m', '0700', '/etc/vault-snapshotd');
   await writeAsRoot('/etc/vault-snapshotd/keys', vault.keys.join('\n'));
   await writeAsRoot('/etc/vault-snapshotd/drill.json', JSON.stringify(settings));
   await fixture.dropIn(
@@ -66,16 +65,19 @@ it('verifies a snapshot in S3 with the watcher unit', async () => {
   const [check, start] = blocksOf(readRepositoryFile('docs/watch.md'));
   const type = (commands: string) => system.run('env', '--chdir=/root', 'sh', '-ec', commands);
   const heartbeat = await WebReceiver.start();
-  const config = '/etc/vault.d/watch.json';
+  const config = '/etc/vault.d/watch.yaml';
   const notify = { heartbeat: heartbeat.address };
-  await writeAsRoot('/root/watch.json', JSON.stringify({ frequency: '1h', aws_storage, notify }));
-  // The unit has to open the directory by itself, because no daemon runs on this host.
-  await system.must('chmod', '0750', '/etc/vault.d');
+  await writeAsRoot('/root/watch.yaml', JSON.stringify({ frequency: '1h', aws_storage, notify }));
   const checked = await type(check!.commands);
   expect(checked.code, checked.stderr).toBe(0);
   expect(missingLines(check!.shown, checked.stdout), checked.stdout).toEqual([]);
   expect(heartbeat.lines).toEqual(['POST /']);
-  const { code } = await type(start!.commands);
+  // If the directory is closed, the journal has the command that opens it.
+  await system.must('chmod', '0750', '/etc/vault.d');
+  await cp('/usr/bin/setfacl', system.path('/usr/bin/setfacl'));
+  await type(start!.commands);
+  const [, fix] = /run this as root: (setfacl .*)/.exec(await journalOf(unit)) ?? [];
+  const { code } = await type(`${fix}; ${start!.commands}`);
   onTestFinished(async () => void (await system.must('systemctl', 'stop', unit)));
   expect(code, await journalOf(unit)).toBe(0);
 

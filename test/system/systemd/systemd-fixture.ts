@@ -66,7 +66,7 @@ export class SystemdFixture {
       JSON.stringify({ ...base, ...settings }),
       { mode: 0o640 },
     );
-    await this.system.must('chgrp', UNIT, '/etc/vault.d/snapshot.json');
+    await this.system.must('chown', `root:${UNIT}`, '/etc/vault.d/snapshot.json');
   }
 
   /** Writes these lines to a drop-in file of the unit, and reloads systemd. */

@@ -122,22 +122,10 @@ describe('the systemd unit', () => {
     expect(await fixture.property('NRestarts')).toBe('0');
   });
 
-  it('starts even if another package has changed the owner of its configuration directory', async () => {
+  it('says how to fix a configuration that only root can read', async () => {
     await fixture.prepare();
-    await fixture.system.must('sh', '-c', 'chown -R nobody: /etc/vault.d && chmod 0750 /etc/vault.d');
-    await fixture.system.must('systemctl', 'start', UNIT);
-    await fixture.untilSnapshot();
-  });
-
-  it('says how to fix a configuration that only root can read, in a directory of another user', async () => {
-    await fixture.prepare();
-    await fixture.system.must(
-      'sh',
-      '-c',
-      `mv ${CONFIG} /root && install -m 0600 /root/snapshot.json ${CONFIG}`,
-    );
-    await fixture.system.must('sh', '-c', 'chown nobody: /etc/vault.d && chmod 0750 /etc/vault.d');
-    const fix = `sh -c 'chgrp -h vault-snapshotd ${CONFIG} && chmod 0640 ${CONFIG}'`;
+    await fixture.system.must('sh', '-ec', `chgrp root ${CONFIG}; chmod 0600 ${CONFIG}`);
+    const fix = `sh -c 'chgrp vault-snapshotd ${CONFIG} && chmod 0640 ${CONFIG}'`;
     expect((await fixture.system.run('vault-snapshotd', 'check')).stderr).toContain(fix);
     expect((await fixture.system.run('systemctl', 'start', UNIT)).code).not.toBe(0);
     expect((await fixture.journal()).map(({ MESSAGE }) => MESSAGE).join('\n')).toContain(fix);
@@ -145,25 +133,12 @@ describe('the systemd unit', () => {
     await fixture.untilSnapshot();
   });
 
-  it('reads snapshot.env even if another package has changed its owner', async () => {
-    await fixture.prepare([], { addr: null });
-    const variables = '/etc/vault.d/snapshot.env';
-    onTestFinished(async () => void (await fixture.system.must('rm', variables)));
-    await writeFile(fixture.system.path(variables), `VAULT_ADDR=${fixture.vault.address}\n`, { mode: 0o640 });
-    await fixture.system.must('chown', '-R', 'nobody:', '/etc/vault.d');
-    await fixture.system.must('systemctl', 'start', UNIT);
-    await fixture.untilSnapshot();
-  });
-
   it('only starts with a snapshot.env that it cannot read if systemd loads that file', async () => {
     const { system } = fixture;
     await fixture.prepare();
     const variables = '/etc/vault.d/snapshot.env';
-    onTestFinished(async () => {
-      await system.must('sh', '-ec', `rm ${variables}; chown root /etc/vault.d`);
-    });
-    // The unit cannot make a file of root in another user's directory readable.
-    await system.must('sh', '-ec', `chown -R nobody /etc/vault.d; install -m 0600 /dev/null ${variables}`);
+    onTestFinished(async () => void (await system.must('rm', variables)));
+    await system.must('install', '-m', '0600', '/dev/null', variables);
     expect((await system.run('systemctl', 'start', UNIT)).code).not.toBe(0);
     expect(await system.must('systemctl', 'show', '--value', '--property=ExecMainStatus', UNIT)).toBe('78\n');
 
@@ -288,44 +263,35 @@ describe("Vault's directory", () => {
     return await shell(`cd /etc/vault.d; ${asDaemon} grep -ls content $PWD/vault.* $PWD/ca.pem || true`);
   }
 
-  it('stays closed until the configuration is there', async () => {
+  it('stays closed to the daemon, the timer and the commands', async () => {
     await recreateDirectory('0750');
-    await shell(`install -m 0640 -g ${UNIT} ${CONFIG} ${PRIVATE_CONFIG}; mv ${CONFIG} ${CONFIG}.later`);
+    await shell(`install -m 0640 -g ${UNIT} ${CONFIG} ${PRIVATE_CONFIG}`);
     await fixture.dropIn(['[Service]', ...OPERATOR_LINES], `${UNIT}-once.service`);
-    // Each boot runs systemd-tmpfiles.
-    await shell(
-      `systemd-tmpfiles --create vault-snapshotd.conf; ${UNIT} check; systemctl start ${UNIT}-once`,
-    );
+    await shell(`${UNIT} check; systemctl start ${UNIT}-once`);
     expect(await listReadableFiles()).toBe('');
-
-    // The daemon ignores this file as long as it has the other one.
-    await shell(`mv ${CONFIG}.later ${CONFIG}`);
-    expect(await listReadableFiles()).toBe('');
-
-    await shell(`rm ${PRIVATE_CONFIG}`);
-    expect(await listReadableFiles()).toBe('/etc/vault.d/ca.pem\n');
   });
 
   it.each([
     ['is open to all users', 'chmod 0755 /etc/vault.d'],
     ["belongs to the daemon's group", `chgrp -R ${UNIT} /etc/vault.d; chmod 0640 /etc/vault.d/*`],
-    [
-      'was opened by version 2.2.0',
-      `echo 'a+ /etc/vault.d - - - - u:${UNIT}:x' | systemd-tmpfiles --create -`,
-    ],
+    ['was opened with an ACL', `echo 'a+ /etc/vault.d - - - - u:${UNIT}:x' | systemd-tmpfiles --create -`],
   ])('shows a certificate, but neither vault.hcl nor vault.env, if it %s', async (_, open) => {
     await recreateDirectory('0750');
     await shell(`install -m 0640 -g ${UNIT} ${CONFIG} ${PRIVATE_CONFIG}; rm ${CONFIG}; ${open}`);
     expect(await listReadableFiles()).toBe('/etc/vault.d/ca.pem\n');
   });
 
-  it('is not used instead of /etc/vault-snapshotd on a file system without ACLs', async () => {
-    await recreateDirectory('0750');
-    await shell('mount -t ramfs -o mode=0700 none /etc/vault-snapshotd');
-    onTestFinished(async () => void (await shell(`systemctl stop ${UNIT}; umount /etc/vault-snapshotd`)));
+  it('is not used instead of a closed /etc/vault-snapshotd, and "check" says how to open that', async () => {
+    await recreateDirectory('0755');
     await shell(`install -m 0640 -g ${UNIT} ${CONFIG} ${PRIVATE_CONFIG}`);
-    expect(await listReadableFiles()).toBe('');
-    expect(await shell("stat -c '%U:%G %a' /etc/vault-snapshotd")).toBe(`root:${UNIT} 750\n`);
+    await shell('install -d -m 0700 -g root /etc/vault-snapshotd');
+    expect((await fixture.system.run('systemctl', 'start', UNIT)).code).not.toBe(0);
+
+    const [, fix] = /run this as root: (.*)/.exec((await fixture.system.run(UNIT, 'check')).stderr) ?? [];
+    await shell(`${fix}; systemctl restart ${UNIT}`);
+    expect((await fixture.journal()).map(({ MESSAGE }) => MESSAGE).join()).toContain(
+      `config=${PRIVATE_CONFIG}`,
+    );
   });
 
   it('is named as the reason if the daemon cannot reach a certificate in it', async () => {
@@ -424,8 +390,6 @@ describe('a command that root runs', () => {
     });
     const { roleId: role_id, secretId: secret_id } = await appRole(vault);
     const settings = { addr: vault.address, retain: 72, frequency: '1h', role_id, secret_id };
-    // The file must be new, so that it has no ACL from other tests.
-    await system.must('rm', CONFIG);
     await writeFile(
       system.path(CONFIG),
       JSON.stringify({ ...settings, local_storage: { path: '/srv/vault-snapshots' } }),
@@ -435,13 +399,13 @@ describe('a command that root runs', () => {
     await system.must('sh', '-ec', likeHashicorp);
     const restore = () => system.run('env', `VAULT_TOKEN=${vault.rootToken}`, UNIT, 'restore', '--dry-run');
 
-    // Even before the service has ever run, the fix names the group of its user.
-    const checked = await system.must(UNIT, 'check');
-    expect(checked).toContain(
+    expect(await system.must(UNIT, 'check')).toContain(
       `${CONFIG}: recoveries will refuse this file, because it belongs to the user "vault"`,
     );
-    const [, fix = ''] = /run this as root: (.*)/.exec(checked) ?? [];
-    expect(fix).toContain(`chown -h --from=vault root:vault ${CONFIG}`);
+    // Even before the service has ever run, the fix names the group of its user.
+    await system.must('chown', 'root', '/etc/vault.d');
+    const [, fix = ''] = /run this as root: (.*)/.exec(await system.must(UNIT, 'check')) ?? [];
+    expect(fix).toContain(`install -T -m 640 -g vault ${CONFIG}`);
 
     await system.must('systemctl', 'start', UNIT);
     await fixture.untilSnapshot();
@@ -454,7 +418,6 @@ describe('a command that root runs', () => {
     await system.must('sh', '-c', `${fix} && systemctl restart ${UNIT}`);
     expect(await system.must(UNIT, 'check')).not.toContain('recoveries will refuse');
     expect((await restore()).stdout).toContain('nothing was changed: this was a dry run');
-    // Ask as the service's user, because an ACL can make the file's mode misleading.
     await system.must('runuser', '-u', 'vault', '--', 'cat', CONFIG);
   });
 
@@ -469,7 +432,6 @@ describe('a command that root runs', () => {
     await system.must('sh', '-ec', prepare);
     const asOwner = (script: string) =>
       system.must('runuser', '-u', 'nobody', '--', 'sh', '-ec', `cd /etc/vault.d; ${script}`);
-    // The unit cannot make this file readable with an ACL, because it is root's.
     await system.must('install', '-m', '0600', '/dev/null', '/etc/vault.d/any-file');
     await asOwner('mv any-file snapshot.env');
     const { stdout, stderr } = await system.run('vault-snapshotd', 'check');

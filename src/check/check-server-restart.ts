@@ -26,15 +26,15 @@ export async function checkServerRestart(configPath: string): Promise<readonly N
   const notes = new Map<string, Note>();
   for (const directory of new Set([dirname(config), VAULT_DIRECTORY]))
     for (const server of await findServersThatLoad(directory))
-      for (const file of await listOurFiles(directory, config))
+      for (const file of await listOurFiles(directory, config, server))
         if (await isDeniedTo(server, file)) notes.set(file, await describeBlocker(file, config, server));
   return [...notes.values()];
 }
 
 /** Returns the running servers whose `-config` names this directory, under whichever path they see it. */
 export async function findServersThatLoad(directory: string): Promise<readonly Server[]> {
-  const identity = await findIdentity(directory);
-  const pids = identity ? await readdir('/proc').catch(() => []) : [];
+  const directoryId = await findFileId(directory);
+  const pids = directoryId ? await readdir('/proc').catch(() => []) : [];
   const servers: Server[] = [];
   for (const pid of pids.filter((name) => /^\d+$/.test(name))) {
     // A process can end at any moment.
@@ -44,7 +44,7 @@ export async function findServersThatLoad(directory: string): Promise<readonly S
 
     const paths = findConfigArguments((await read('cmdline')).split('\0'));
     const pathsInProcess = paths.map((path) => `/proc/${pid}/${isAbsolute(path) ? 'root' : 'cwd'}/${path}`);
-    if (!(await Promise.all(pathsInProcess.map(findIdentity))).includes(identity)) continue;
+    if (!(await Promise.all(pathsInProcess.map(findFileId))).includes(directoryId)) continue;
 
     const [, uid, gid, groups = ''] =
       /^Uid:\s(\d+).*^Gid:\s(\d+).*^Groups:([^\n]*)/ms.exec(await read('status')) ?? [];
@@ -56,7 +56,7 @@ export async function findServersThatLoad(directory: string): Promise<readonly S
 }
 
 /** Returns a text that is the same for all paths of a file, or undefined if this process cannot see the file. */
-async function findIdentity(path: string): Promise<string | undefined> {
+async function findFileId(path: string): Promise<string | undefined> {
   const stats = await unlessFileSystemHangs(path, () => stat(path)).catch(() => undefined);
   return stats && `${stats.dev}:${stats.ino}`;
 }
@@ -67,15 +67,16 @@ function findConfigArguments([, command, ...args]: readonly string[]): readonly 
   return words.filter((_, index) => /^--?config$/.test(words[index - 1] ?? ''));
 }
 
-/** Lists the files that a server would load, and that have one of our names or the daemon's group. */
-async function listOurFiles(directory: string, config: string): Promise<readonly string[]> {
+/** Lists the files that a server would load, and that have one of our names or the daemon's own group. */
+async function listOurFiles(directory: string, config: string, server: Server): Promise<readonly string[]> {
   const daemon = await findDaemonAccount();
+  const ownGid = daemon?.gid === server.gid ? undefined : daemon?.gid;
   const files: string[] = [];
   for (const name of await readdir(directory).catch(() => [])) {
     const file = join(directory, name);
     const stats = /\.(json|hcl)$/.test(name) ? await stat(file).catch(() => undefined) : undefined;
     if (!stats?.isFile()) continue;
-    if (file === config || /^(snapshot|watch)[.-]/.test(name) || stats.gid === daemon?.gid) files.push(file);
+    if (file === config || /^(snapshot|watch)[.-]/.test(name) || stats.gid === ownGid) files.push(file);
   }
   return files;
 }
@@ -112,5 +113,5 @@ async function adviseOnBlocker(file: string, config: string, product: string): P
     return `in ${product}'s unit, point -config at its own file instead of the directory`;
   const isConfiguration = file === config || /^(snapshot|watch)\.json$/.test(name);
   const rename = isConfiguration ? `rename it to ${name.replace(/\w+$/, 'yaml')}, or ` : '';
-  return `${rename}move it out of that directory, and restart vault-snapshotd if it is running`;
+  return `${rename}move it out of that directory, then correct any "base" that names it, and restart vault-snapshotd if it is running`;
 }

@@ -26,7 +26,7 @@ import {
   RECOVERY_CONFIG_PATH,
 } from '../context.ts';
 import { handlesKeys } from '../program.ts';
-import { findCallerUid, readInheritedVerdict } from '../root/inherited-distrust.ts';
+import { findCallerUid, readInheritedVerdict } from '../root/inherited-verdict.ts';
 
 /**
  * Returns the path of the configuration file: the JSON file, or the YAML file if only that exists. Without
@@ -184,7 +184,7 @@ function findHiddenConfig(path: string, filesRead: readonly string[]): readonly 
  */
 function findIgnoredDefaults(path: string, filesRead: readonly string[]): readonly ConfigurationWarning[] {
   if (!isPrivateConfig(path)) return [];
-  const fix = `move the settings that you need to ${dirname(path)}, and remove this file`;
+  const fix = `move the settings that you need to ${dirname(path)}, and remove this file once no other agent needs it`;
   return [findConfig({ config: CONFIG_PATH }), envFileOf(CONFIG_PATH)]
     .filter((file) => existsSync(file) && !filesRead.includes(file))
     .map((file) => ({ message: `${file}: ignored, because ${path} exists`, fix }));

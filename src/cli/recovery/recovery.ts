@@ -15,7 +15,7 @@ import type { DriverDefinition } from '../../core/storage/contract.ts';
 import type { SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { CommandContext } from '../context.ts';
-import { findCallerUid } from '../root/inherited-distrust.ts';
+import { findCallerUid } from '../root/inherited-verdict.ts';
 import { printSeriousWarnings, withSelection } from '../selection.ts';
 import { askForKeys } from './key-prompt.ts';
 import { readKeys, type WhenKeysAreMissing } from './read-keys.ts';

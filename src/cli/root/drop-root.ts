@@ -23,7 +23,7 @@ import { findConfig, sourceOf } from '../clusters/load-configuration.ts';
 import { type Flags, type ParsedCommand, RECOVERY_CONFIG_PATH } from '../context.ts';
 import { handlesKeys } from '../program.ts';
 import { findSudoPrefix, SUDO_VARIABLE } from '../sudo.ts';
-import { passOnVerdict } from './inherited-distrust.ts';
+import { passOnVerdict } from './inherited-verdict.ts';
 import { runAsService } from './run-as-service.ts';
 import { runAsUser } from './run-as-user.ts';
 

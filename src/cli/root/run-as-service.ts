@@ -62,7 +62,7 @@ export async function runAsService(
   const service = await findServiceName();
   if (code === EXIT_CHDIR && service !== OLD_UNIT)
     throw new SnapshotError('config_invalid', `${service} cannot enter ${PRIVATE_DIRECTORY}`, {
-      advice: advise`if a link in ${VAULT_DIRECTORY} leads there, delete it, and find out who has created it.
+      advice: advise`if a link in ${VAULT_DIRECTORY} points to it, delete that link, and find out who has created it.
         Otherwise, run this as root: ${OPEN_PRIVATE_DIRECTORY}`,
     });
   throw new SnapshotError('config_invalid', `${service} cannot start (exit code ${code})`, {

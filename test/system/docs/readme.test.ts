@@ -124,7 +124,7 @@ it('runs a hand-written configuration, and recommends a safer place for it', asy
   await host.must(findCommands('secrets.md', 'vault policy write'));
   await writeConfiguration(host, await host.must(findCommands('secrets.md', 'vault auth enable approle')));
   await addVariables(host);
-  const checked = await host.must(findCommands('moving-over.md', 'install -T'));
+  const checked = await host.must(findCommands('moving-over.md', 'mv -T'));
   expect(checked).toContain('fix: move the configuration to /etc/vault-snapshotd');
   await host.must('sudo vault-snapshotd check --send-alert && sudo systemctl enable --now vault-snapshotd');
   await takeSecondSnapshot(host);

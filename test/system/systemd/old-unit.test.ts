@@ -154,7 +154,7 @@ describe('the unit of the Lucretius agent', () => {
   it('gets no advice to move the configuration, without which it does not start', async () => {
     await shell('chown nobody /etc/vault.d');
     expect(await shell('vault-snapshotd check --offline')).toContain(
-      'fix: follow the guide, and leave the configuration where it is',
+      "fix: make root the owner of /etc/vault.d, but only if the guide's conditions allow it",
     );
   });
 

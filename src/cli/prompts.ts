@@ -5,32 +5,27 @@ import { type Advice, SnapshotError } from '../errors.ts';
 import type { CommandContext } from './context.ts';
 import { printQuestion } from './render/print.ts';
 
-/** Asks a question, and returns the answer. Without a terminal, throws an error with this advice. */
+/** Asks a question, and returns the visible answer. Without a terminal, throws an error with this advice. */
 export async function askOperator(
   question: string,
   advice: Advice,
   { host, stop }: CommandContext,
 ): Promise<string> {
   if (!host.isStdinTerminal) throw new SnapshotError('refused', 'cannot ask without a terminal', { advice });
+  const wasHidden = host.terminal.showInput();
   printQuestion(question, host);
-  return (await host.readLine(stop))?.trim() ?? '';
+  const answer = await host.readLine(stop);
+  if (wasHidden) host.terminal.hideInput();
+  return answer?.trim() ?? '';
 }
 
 /**
- * Turns off the terminal's echo while `read` runs. Throws an error with this advice if that is impossible.
+ * Turns off the terminal's echo for the rest of the command, except for visible questions and shells. Throws an
+ * error with this advice if that is impossible.
  */
-export async function withHiddenInput<Result>(
-  { terminal }: Host,
-  advice: Advice,
-  read: () => Promise<Result>,
-): Promise<Result> {
-  if (!terminal.setEcho(false))
+export function requireHiddenInput({ terminal }: Host, advice: Advice): void {
+  if (!terminal.hideInput())
     throw new SnapshotError('refused', 'cannot hide your input without a terminal and "stty"', { advice });
-  try {
-    return await read();
-  } finally {
-    terminal.setEcho(true);
-  }
 }
 
 /** Asks a yes-or-no question. Every answer except "y" and "yes" means no. */

@@ -44,7 +44,7 @@ const HEADER = `#!/bin/sh
 # and roles, and enable auth methods and secrets engines. Running it again is safe.
 set -e
 umask 077
-trap 'exit 130' HUP INT TERM
+trap 'exit 130' HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM
 directory=$(CDPATH= cd "$(dirname "$0")" && pwd)
 PATH=$PATH:/usr/local/bin
 cli=$(command -v vault || command -v bao) || { echo 'cannot find "vault" or "bao" in PATH' >&2; exit 1; }`;
@@ -56,14 +56,28 @@ case $* in
 esac
 role=auth/$auth/role/vault-snapshotd`;
 
-const LOG_IN = `if [ -z "$VAULT_TOKEN$BAO_TOKEN" ] && ! "$cli" token lookup >/dev/null 2>&1; then
+const LOG_IN = `# The echo stays off until the script ends. Waiting input is then discarded, or your shell would show and run it.
+terminal=
+restore_terminal() {
+  [ -n "$terminal" ] || return 0
+  trap '' INT QUIT TSTP CONT
+  stty "$terminal" -echo -icanon min 0 time 2 && cat >/dev/null
+  stty "$terminal"
+}
+trap restore_terminal EXIT
+
+if [ -z "$VAULT_TOKEN$BAO_TOKEN" ] && ! "$cli" token lookup >/dev/null 2>&1; then
   if [ -t 0 ]; then
-    trap 'stty echo' EXIT
+    terminal=$(stty -g)
+    # After Ctrl-Z, your shell might turn the echo on. This trap can interrupt "read", which then starts over.
+    trap 'resumed=yes; stty "$terminal" -echo' CONT
     stty -echo
   fi
   printf 'Your Vault token: ' >&2
-  read -r VAULT_TOKEN || [ -n "$VAULT_TOKEN" ] || { echo 'none given: set VAULT_TOKEN' >&2; exit 1; }
-  [ ! -t 0 ] || stty echo
+  until resumed=; read -r VAULT_TOKEN || [ -z "$resumed" ]; do :; done
+  [ -n "$VAULT_TOKEN" ] || { echo 'none given: set VAULT_TOKEN' >&2; exit 1; }
+  # From here on, Ctrl-Z is ignored, because no trap can run while the script waits for a command.
+  [ -z "$terminal" ] || trap '' TSTP
   echo >&2
   export VAULT_TOKEN
 fi`;
@@ -88,7 +102,7 @@ save() {
   file=$(readlink -f "$directory/$1")
   [ -e "$file" ] && model=$file || model=$directory/snapshot-signing-key
   temporary=$(mktemp "$(dirname "$file")/.$1.XXXXXX")
-  trap 'rm -f "$temporary"' EXIT
+  trap 'rm -f "$temporary"; restore_terminal' EXIT
   printf %s "$2" >"$temporary"
   sync "$temporary"
   cp --attributes-only --preserve=mode,ownership "$model" "$temporary"

@@ -5,7 +5,7 @@ import { parseEnv } from 'node:util';
 import type { DestinationKind } from '../../configuration/keys/key-definition.ts';
 import { SnapshotError } from '../../errors.ts';
 import type { CommandContext } from '../context.ts';
-import { withHiddenInput } from '../prompts.ts';
+import { requireHiddenInput } from '../prompts.ts';
 
 interface Question {
   readonly label: string;
@@ -54,19 +54,17 @@ export function refuseSecretArguments(settings: Readonly<Record<string, string>>
  */
 export async function askForSecrets(envText: string, context: CommandContext): Promise<string> {
   const groups = (context.flags.ask?.split(',') ?? []).map(findQuestions);
-  const askAll = async () => {
-    let text = envText;
-    for (const questions of groups) {
-      for (const [index, question] of questions.entries()) {
-        const answer = await ask(question, context.host.isStdinTerminal && index === 0, context);
-        if (answer === '') break;
-        text = withVariable(text, question.variable, answer);
-      }
+  if (groups.length > 0 && context.host.isStdinTerminal)
+    requireHiddenInput(context.host, 'pass the secrets on stdin, one per line');
+  let text = envText;
+  for (const questions of groups) {
+    for (const [index, question] of questions.entries()) {
+      const answer = await ask(question, context.host.isStdinTerminal && index === 0, context);
+      if (answer === '') break;
+      text = withVariable(text, question.variable, answer);
     }
-    return text;
-  };
-  if (groups.length === 0 || !context.host.isStdinTerminal) return await askAll();
-  return await withHiddenInput(context.host, 'pass the secrets on stdin, one per line', askAll);
+  }
+  return text;
 }
 
 /** Returns the settings that refer to the secrets in `snapshot.env`, for this kind of destination. */

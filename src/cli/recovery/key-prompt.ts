@@ -14,7 +14,7 @@ import type { EmergencyKit, UnsealKeys } from '../../recovery/barrier/emergency-
 import type { RecoveryKeys, SealedSnapshot } from '../../recovery/recovery.ts';
 import { areKeysWrong } from '../../recovery/wrong-keys.ts';
 import type { CommandContext } from '../context.ts';
-import { withHiddenInput } from '../prompts.ts';
+import { requireHiddenInput } from '../prompts.ts';
 import { printNotice } from '../render/print.ts';
 import { splitIntoKeys } from './read-keys.ts';
 
@@ -122,40 +122,37 @@ async function askForKeySet(
   firstEmptyLine: 'ends' | 'is ignored',
 ): Promise<readonly Secret[]> {
   const keys: Secret[] = [];
-  // Echo stays off between the questions, because someone might paste all keys at once.
-  return await withHiddenInput(host, 'pass the unseal keys with --keys FILE', async () => {
-    for (let promptNumber = 1; threshold === undefined || keys.length < threshold; promptNumber += 1) {
-      const hint = threshold === undefined ? '(press Enter when done)' : `of ${threshold}`;
-      host.err(`Unseal or recovery key ${keys.length + 1} ${hint}: `);
-      const line = await host.readLine(stop);
-      host.err('\n');
+  requireHiddenInput(host, 'pass the unseal keys with --keys FILE');
+  for (let promptNumber = 1; threshold === undefined || keys.length < threshold; promptNumber += 1) {
+    const hint = threshold === undefined ? '(press Enter when done)' : `of ${threshold}`;
+    host.err(`Unseal or recovery key ${keys.length + 1} ${hint}: `);
+    const line = await host.readLine(stop);
+    host.err('\n');
 
-      const typedKeys = splitIntoKeys(line ?? '');
-      const ignoresEmptyLine = line !== undefined && promptNumber === 1 && firstEmptyLine === 'is ignored';
-      if (typedKeys.length === 0 && !ignoresEmptyLine) return keys;
-      for (const key of typedKeys) {
-        const rejection = findRejection(key, keys);
-        if (rejection) printNotice(rejection, host);
-        else keys.push(key);
-      }
+    const typedKeys = splitIntoKeys(line ?? '');
+    const ignoresEmptyLine = line !== undefined && promptNumber === 1 && firstEmptyLine === 'is ignored';
+    if (typedKeys.length === 0 && !ignoresEmptyLine) return keys;
+    for (const key of typedKeys) {
+      const rejection = findRejection(key, keys);
+      if (rejection) printNotice(rejection, host);
+      else keys.push(key);
     }
+  }
 
-    // Read the rest of what was pasted. Otherwise, the next question or the operator's shell would get those
-    // keys.
-    const bufferedKeys = splitIntoKeys(host.terminal.readBufferedInput());
-    const extraKeys = bufferedKeys.filter((key) => !findRejection(key, keys));
-    const allKeys = [...keys, ...extraKeys];
-    // The input is hidden, so without this warning, nobody would see that one key holder has pasted a whole
-    // set of made-up keys.
-    if (allKeys.length > threshold)
-      printNotice(
-        `${allKeys.length} keys were entered, ` +
-          `but only ${threshold} ${threshold === 1 ? 'is' : 'are'} needed. ` +
-          'If that is unexpected, press Ctrl-C.',
-        host,
-      );
-    return allKeys;
-  });
+  // Read the rest of what was pasted, so that those keys count, too.
+  const bufferedKeys = splitIntoKeys(host.terminal.readBufferedInput());
+  const extraKeys = bufferedKeys.filter((key) => !findRejection(key, keys));
+  const allKeys = [...keys, ...extraKeys];
+  // The input is hidden, so without this warning, nobody would see that one key holder has pasted a whole
+  // set of made-up keys.
+  if (allKeys.length > threshold)
+    printNotice(
+      `${allKeys.length} keys were entered, ` +
+        `but only ${threshold} ${threshold === 1 ? 'is' : 'are'} needed. ` +
+        'If that is unexpected, press Ctrl-C.',
+      host,
+    );
+  return allKeys;
 }
 
 /**

@@ -9,8 +9,8 @@ import type { ClusterFacts } from '../../core/snapshot/manifest.ts';
 import { advise, quotedCommand, SnapshotError } from '../../errors.ts';
 import type { Recovery } from '../../recovery/recovery.ts';
 import type { CommandContext } from '../context.ts';
-import { askOperator, withHiddenInput } from '../prompts.ts';
-import { printNotice } from '../render/print.ts';
+import { askOperator, requireHiddenInput } from '../prompts.ts';
+import { printNotice, printQuestion } from '../render/print.ts';
 
 /**
  * Throws unless the operator types the name of the cluster, or has passed it with `--confirm`. This keeps a
@@ -70,12 +70,14 @@ async function readSavedToken({ env, homeDirectory }: Host): Promise<string | un
   return (await ignoreMissing(readFile(join(homeDirectory, '.vault-token'), 'utf8')))?.trim();
 }
 
-async function askForToken(context: CommandContext): Promise<string> {
-  const askOnce = () => askOperator('Your Vault token: ', LOG_IN_ADVICE, context);
-  return await withHiddenInput(context.host, LOG_IN_ADVICE, async () => {
-    // Ask again after an empty line, because "kubectl run" can hide the first prompt and ask for Enter.
-    const token = (await askOnce()) || (await askOnce());
-    context.host.err('\n');
-    return token;
-  });
+async function askForToken({ host, stop }: CommandContext): Promise<string | undefined> {
+  requireHiddenInput(host, LOG_IN_ADVICE);
+  const askOnce = async () => {
+    printQuestion('Your Vault token: ', host);
+    return (await host.readLine(stop))?.trim();
+  };
+  // Ask again after an empty line, because "kubectl run" can hide the first prompt and ask for Enter.
+  const token = (await askOnce()) || (await askOnce());
+  host.err('\n');
+  return token;
 }

@@ -97,6 +97,7 @@ export async function runShell(
   if (command.length === 0)
     recovery.print(`Vault as of ${time}. Use "live COMMAND" for the live cluster, "exit" to clean up.`);
 
+  recovery.host.terminal.showInput();
   // With `--pdeathsig`, the shell ends when this process does, even after `kill -9`.
   const args = ['--pdeathsig', 'HUP', '--', ...(command.length > 0 ? command : INTERACTIVE_SHELL)];
   const child = spawn('setpriv', args, { env, stdio: 'inherit' });

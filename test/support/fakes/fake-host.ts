@@ -21,7 +21,11 @@ export class FakeHost implements Host {
   readonly operator = 'ada';
   readonly logger: string;
   readonly logSocket: string;
-  readonly terminal: TerminalControl = { setEcho: () => this.isStdinTerminal, readBufferedInput: () => '' };
+  readonly terminal: TerminalControl = {
+    hideInput: () => this.isStdinTerminal,
+    showInput: () => false,
+    readBufferedInput: () => '',
+  };
   readonly isStdinTerminal: boolean;
   readonly isStdoutTerminal: boolean;
   readonly isStderrTerminal: boolean;

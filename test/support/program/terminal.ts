@@ -1,9 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
 import { stripVTControlCharacters } from 'node:util';
 import { dyingWithParent } from '../helpers/child.ts';
 import { onTestFinished } from '../helpers/test-end.ts';
-import { WAIT_TIMEOUT_MS, waitFor } from '../helpers/wait.ts';
+import { until, WAIT_TIMEOUT_MS, waitFor } from '../helpers/wait.ts';
 
 /** Runs a program in a real terminal, which `script` provides. */
 export class Terminal {
@@ -57,6 +58,15 @@ export class Terminal {
 
   type(text: string): void {
     this.#child.stdin?.write(text);
+  }
+
+  /** Types text that causes no output, and waits until `script` has written it to the terminal. */
+  async typeUnseen(text: string): Promise<void> {
+    const countWrittenBytes = async () =>
+      Number(/wchar: (\d+)/.exec(await readFile(`/proc/${this.#child.pid}/io`, 'utf8'))?.[1]);
+    const before = await countWrittenBytes();
+    this.type(text);
+    await until('the input to arrive', async () => (await countWrittenBytes()) >= before + text.length);
   }
 
   /** Waits until the screen shows this text. The search begins after the previous match. */

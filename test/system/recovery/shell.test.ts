@@ -153,6 +153,24 @@ grep -o ^CapBnd root/proc/1/status`;
     await expectNothingLeft(fixture.state);
   });
 
+  it('discards hidden input and turns the echo on before it starts the command', async () => {
+    const fixture = await createRecoveryFixture(node);
+    await fixture.take();
+    const keys = ['--keys', join(fixture.directory, 'keys'), '--keys', '-'];
+    const command = ['sh', '-c', 'printf "name: "; read -r name; echo "hello $name"'];
+    const terminal = new Terminal(
+      [...BUNDLE_COMMAND, 'shell', '--config', fixture.config, ...keys, '--', ...command],
+      { HOME: fixture.directory },
+    );
+    await terminal.until('(press Enter when done): ');
+    terminal.type(`\r\r${node.keys.join('\r')}`);
+    await terminal.until('name: ');
+    terminal.type('ada\r');
+    expect(await terminal.ended, terminal.screen).toBe(0);
+    for (const key of node.keys) expect(terminal.raw).not.toContain(key);
+    expect(terminal.screen).toContain('name: ada\nhello ada\n');
+  });
+
   it('leaves nothing behind after kill -9, and exits with an error if the server crashes', async () => {
     const fixture = await createRecoveryFixture(node);
     await fixture.take();

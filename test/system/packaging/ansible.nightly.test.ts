@@ -26,7 +26,7 @@ const exec = promisify(execFile);
 const PROGRAM = '/opt/program/bin/vault-snapshotd';
 const JOIN = `vault operator raft join -leader-ca-cert=@/etc/vault.d/ca.pem https://vault-2.example.com:8200
 vault operator unseal`;
-/** On a busy machine, five runs of the playbook take longer than the usual timeout. */
+/** On a busy machine, six runs of the playbook take longer than the usual timeout. */
 const TIMEOUT_MS = 1_800_000;
 const INLINE_SECRET = 'a-secret-in-the-configuration';
 const VARIABLE_SECRET = 'a-secret-in-the-environment-file';
@@ -82,6 +82,15 @@ it('sets up three nodes with one command, logs no secret, and changes nothing in
   await first.must('chmod 0644 /etc/vault.d/ca.pem');
   expect(await runPlaybook('--limit vault-1')).toMatchObject({ code: 0 });
   expect((await readProcessIds())[0]).not.toBe(processIds[0]);
+
+  // The installation of a package shows why another unit cannot start.
+  await first.must(`install -m 0600 /etc/vault-snapshotd/snapshot.json /etc/vault.d/watch.json
+    dpkg --remove vault-snapshotd
+    ln -s /usr/lib/systemd/system/vault-snapshotd-watch.service /etc/systemd/system/multi-user.target.wants`);
+  expect(await runPlaybook('--limit vault-1')).toMatchObject({
+    code: 2,
+    tail: expect.stringContaining('watch.json: permission denied'),
+  });
 
   // The message about a syntax error must not quote the file.
   await writeFile(config, text.replace(`${INLINE_SECRET}"`, INLINE_SECRET));

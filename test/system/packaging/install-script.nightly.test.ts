@@ -42,6 +42,7 @@ beforeEach(async () => {
   await sh(
     `${SCRIPT} --uninstall; rm -rf /etc/vault.d /etc/vault-snapshotd /var/lib/vault-snapshotd ${SNAPSHOTS}`,
   );
+  await sh('systemctl reset-failed');
 });
 
 describe('packaging/install.sh', () => {
@@ -52,8 +53,20 @@ describe('packaging/install.sh', () => {
     expect((await installedFiles()).filter((file) => file !== LICENSE)).toEqual(expected);
     expect(await installedFiles()).toContain(LICENSE);
     expect(expected).toContain('/usr/share/man/man1/vault-snapshotd.1.gz 644 root');
-    expect(expected).toContain('/usr/libexec/vault-snapshotd/grant-config-access 755 root');
-    expect(await sh('stat --format=%a /etc/vault-snapshotd')).toBe('700\n');
+    expect(await sh("stat --format='%U:%G %a' /etc/vault-snapshotd")).toBe('root:vault-snapshotd 750\n');
+  });
+
+  it.each([SCRIPT, `${SCRIPT} --uninstall`])('deletes the root step of 2.5.0 with %s', async (command) => {
+    await sh('install -D /dev/null /usr/libexec/vault-snapshotd/grant-config-access');
+    await sh(`touch /usr/lib/tmpfiles.d/vault-snapshotd.conf; ${command}`);
+    expect(await sh("find /usr/libexec /usr/lib/tmpfiles.d -name 'vault-snapshotd*'")).toBe('');
+  });
+
+  it('fails with the reason if the daemon can no longer read its configuration', async () => {
+    await sh(SCRIPT);
+    await enableService();
+    await sh('chmod 0750 /etc/vault.d');
+    expect(await system.run(SCRIPT)).toMatchObject(failure(`${CONFIG}: permission denied`));
   });
 
   it('only asks for a configuration if there is none, and leads from the old agent to its guide', async () => {
@@ -153,7 +166,8 @@ async function enableService(): Promise<void> {
     local_storage: { path: SNAPSHOTS },
   };
   // The script has created /etc/vault.d, which does not exist on hosts with OpenBao.
-  await writeFile(system.path(CONFIG), JSON.stringify(config), { mode: 0o600 });
+  await writeFile(system.path(CONFIG), JSON.stringify(config), { mode: 0o640 });
+  await sh(`chgrp vault-snapshotd ${CONFIG}`);
   await sh('systemctl enable --now vault-snapshotd');
   await until('a snapshot', async () => (await system.run('sh', '-c', `ls ${SNAPSHOTS}/*.snap`)).code === 0);
 }

@@ -2,14 +2,16 @@
 // old agent.
 
 import { readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { WebReceiver } from '../../support/fakes/web-receiver.ts';
+import { onTestFinished } from '../../support/helpers/test-end.ts';
 import { until } from '../../support/helpers/wait.ts';
 import { blocksOf } from '../../support/repository/docs-blocks.ts';
 import { ROOT } from '../../support/repository/root.ts';
 import { appRole } from '../../support/servers/vault/vault-data.ts';
 import { GuideHost } from '../docs/guide-host.ts';
+import { PACKAGES } from './small-packages.ts';
 
 /** The configuration of both the old agent and our daemon. */
 const CONFIG = '/etc/vault.d/snapshot.json';
@@ -143,12 +145,11 @@ describe('the deb', () => {
     expect(await host.must('systemd-analyze verify /usr/lib/systemd/system/vault-snapshotd* 2>&1')).toBe('');
   });
 
-  it('has units that run one script as root, which only root can change', async () => {
-    const script = '/usr/libexec/vault-snapshotd/grant-config-access';
+  it('has no unit that runs a command as root', async () => {
     await host.must(INSTALL);
-    const privileged = "grep -ohE '^Exec\\w+=[-@:]*[+!]\\S+' /usr/lib/systemd/system/vault-snapshotd* | uniq";
-    expect(await host.must(privileged)).toBe(`ExecStartPre=+-${script}\n`);
-    expect(await host.must(`stat -c '%U %a' ${script} ${dirname(script)}`)).toBe('root 755\nroot 755\n');
+    const units = '/usr/lib/systemd/system/vault-snapshotd*.service';
+    expect(await host.must(`cat ${units}`)).not.toMatch(/^Exec\w+=[-@:]*[+!]/m);
+    expect(await host.must(`grep -LxE 'User=vault-snapshotd|DynamicUser=yes' ${units} || true`)).toBe('');
   });
 
   it('can be upgraded even if the daemon cannot start', async () => {
@@ -173,5 +174,59 @@ describe('the deb', () => {
     expect(await host.must(`${rest} | sort`)).toBe(
       '/etc/systemd/system/vault-snapshotd.service.d\n/etc/vault-snapshotd\n',
     );
+  });
+});
+
+describe.each(['deb', 'rpm'])('an upgrade of the %s from 2.5.0', (format) => {
+  const DIRECTORY = '/etc/vault-snapshotd';
+  const OLD_ACL = `echo 'a+ ${DIRECTORY} - - - - u:vault-snapshotd:x,m::rx' | systemd-tmpfiles --create -`;
+
+  /** Installs the package again, and returns its stderr. */
+  const upgrade = () =>
+    format === 'deb'
+      ? host.must(`${INSTALL} 2>&1 >/dev/null`)
+      : host.system.rpm('--reinstall', host.path(join(PACKAGES, '*.rpm')));
+
+  beforeEach(async () => {
+    await upgrade();
+    onTestFinished(async () => {
+      await host.must('systemctl disable --now vault-snapshotd-watch vault-snapshotd-once.timer');
+      await host.must(`umount --quiet ${DIRECTORY} || rm -r ${DIRECTORY}`);
+    });
+  });
+
+  it.each([
+    ['has the old ACL', OLD_ACL, 'vault-snapshotd 750'],
+    ['has the group that init chose', `${OLD_ACL}; chgrp vault ${DIRECTORY}`, 'vault 750'],
+    ['was opened for the old unit', `${OLD_ACL}; chmod 0755 ${DIRECTORY}`, 'vault-snapshotd 755'],
+    ['cannot have an ACL', `mount -t ramfs -o mode=0700 none ${DIRECTORY}`, 'vault-snapshotd 750'],
+  ])('lets User=vault enter its directory if that %s', async (_, change, groupAndMode) => {
+    await host.must(`rm -r ${DIRECTORY}; install -d -m 0700 ${DIRECTORY}; ${change}`);
+    await upgrade();
+    expect(await host.must(`stat -c '%U:%G %a' ${DIRECTORY}`)).toBe(`root:${groupAndMode}\n`);
+    await host.must(`runuser -u vault -g vault -G vault-snapshotd -- env --chdir=${DIRECTORY} true`);
+  });
+
+  it.each([
+    ['vault-snapshotd.service', CONFIG],
+    ['vault-snapshotd-once.timer', CONFIG],
+    ['vault-snapshotd-watch.service', '/etc/vault.d/watch.json'],
+  ])('prints the fix only if %s cannot read its configuration', async (unit, path) => {
+    const config = {
+      addr: 'http://127.0.0.1:1',
+      token: 'unused',
+      local_storage: { path: '/var/backups/vault-snapshotd' },
+      notify: { heartbeat: 'http://127.0.0.1:1' },
+    };
+    await host.write(path, JSON.stringify(config));
+    await host.must(`chgrp vault-snapshotd ${path}; chmod 0640 ${path}; chmod 0755 /etc/vault.d`);
+    await host.must(`systemctl enable --now ${unit}`);
+    expect(await upgrade()).not.toContain('vault-snapshotd');
+
+    await host.must('chmod 0750 /etc/vault.d');
+    expect(await upgrade()).toMatch(new RegExp(`^${unit} .*permission denied.*fix`, 'ms'));
+
+    await host.must(`systemctl disable --now ${unit}`);
+    expect(await upgrade()).not.toContain('vault-snapshotd');
   });
 });

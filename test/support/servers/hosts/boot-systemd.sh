@@ -37,6 +37,8 @@ exec unshare ${4:+"$4"} --mount --pid --fork --uts --ipc --cgroup --kill-child -
   # sshd would listen on the network of this host, and sudo would look up the host name in the DNS.
   rm "$root/etc/systemd/system/multi-user.target.wants/ssh.service"
   echo "Defaults !fqdn" >"$root/etc/sudoers.d/no-dns"
+  # apt would offer to download the packages that ours recommends.
+  echo "APT::Install-Recommends false;" >"$root/etc/apt/apt.conf.d/no-recommends"
   # systemd needs a real root with shared propagation to give services private mounts and credentials.
   cd "$root"
   pivot_root . mnt

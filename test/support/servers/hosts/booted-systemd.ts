@@ -107,15 +107,15 @@ export class BootedSystemd {
     ]);
   }
 
-  /** Runs this host's rpm on the files of the booted system. */
-  async rpm(...args: readonly string[]): Promise<void> {
+  /** Runs this host's rpm on the files of the booted system, and returns its stderr. */
+  async rpm(...args: readonly string[]): Promise<string> {
     // rpm needs its database directory both inside and outside the booted system. It writes to the one
     // outside.
     const database = join(this.#directory, 'rpm');
     for (const path of [database, this.path(database)]) await mkdir(path, { recursive: true });
     const options = ['--root', this.path(''), '--define', `_dbpath ${database}`, '--nodeps'];
     const command = ['rpm', ...options, ...args];
-    await run('nsenter', ['--target', this.#init, '--pid', '--cgroup', '--', ...command]);
+    return (await run('nsenter', ['--target', this.#init, '--pid', '--cgroup', '--', ...command])).stderr;
   }
 
   /** Returns the path under which this host can reach a file of the booted system. */

@@ -22,6 +22,7 @@
       ansible.builtin.apt:
         deb: /var/cache/vault-snapshotd.deb
       when: vault_snapshotd_package.endswith('.deb')
+      notify: Report denied access
 
     - name: Install the rpm
       ansible.builtin.dnf:
@@ -29,6 +30,7 @@
         # A package that you have built yourself has no signature.
         disable_gpg_check: true
       when: vault_snapshotd_package.endswith('.rpm')
+      notify: Report denied access
 
 - name: Let the service enter its directory
   ansible.builtin.file:

@@ -12,7 +12,7 @@ import { canOthersReplace } from '../base/users/path-owner.ts';
 import { type Advice, advise, bareCommand } from '../errors.ts';
 import { findDaemonAccount, isServiceFile, PRIVATE_DIRECTORY, VAULT_DIRECTORY } from './service.ts';
 
-export const REPLACEABLE_FILE_GUIDE = guideLink('docs/config.md#if-another-user-can-replace-a-file');
+export const REPLACEABLE_FILE_GUIDE = guideLink('docs/config.md#repair-a-file-safely');
 
 export const OPEN_PRIVATE_DIRECTORY = bareCommand(
   `install -d -m 0750 -o root -g vault-snapshotd ${PRIVATE_DIRECTORY}`,
@@ -25,7 +25,7 @@ export const OPEN_PRIVATE_DIRECTORY = bareCommand(
 export async function adviseIfReplaceable(path: string, callerUid = 0): Promise<Advice | undefined> {
   const inspect = () => canOthersReplace(path, isServiceFile(path) ? 0 : callerUid);
   if (!(await unlessFileSystemHangs(path, inspect).catch(() => true))) return undefined;
-  return advise`another user can replace this file, so follow the guide to repair it safely
+  return advise`another user can replace this file, so follow the guide to repair it
     (${REPLACEABLE_FILE_GUIDE})`;
 }
 

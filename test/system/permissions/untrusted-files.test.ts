@@ -30,7 +30,8 @@ const ROOT_SECRET = 'secret-of-root';
 const PATH = `${dirname(process.execPath)}:/usr/sbin:/usr/bin:/sbin:/bin`;
 
 const OWNED_BY_OTHER_USER = 'it belongs to the user "daemon"';
-const GUIDE_FIX = /another user can replace this file, so follow the guide .*\/docs\/config\.md#if-another/;
+const GUIDE_FIX =
+  /another user can replace this file, so follow the guide .*\/docs\/config\.md#repair-a-file/;
 
 /**
  * Creates root's home directory, and in it `theirs/`. That directory and its files belong to the other user.

@@ -15,7 +15,7 @@ import { OPERATOR_LINES, SystemdFixture, UNIT } from './systemd-fixture.ts';
 
 const CONFIG = '/etc/vault.d/snapshot.json';
 const PRIVATE_CONFIG = '/etc/vault-snapshotd/snapshot.json';
-const GUIDE = '/docs/config.md#if-another-user-can-replace-a-file';
+const GUIDE = '/docs/config.md#repair-a-file-safely';
 
 let fixture: SystemdFixture;
 

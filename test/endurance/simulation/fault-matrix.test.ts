@@ -1,12 +1,16 @@
-// Plays every single fault, and a sample of the pairs. checks/silence.ts has the rules.
+// Plays every single fault, and samples of the pairs and of the losses. checks/silence.ts has the rules.
 
 import { SEED, SeededRandom } from '../../support/helpers/seeded-random.ts';
 import { testFaultCases } from './checks/silence.ts';
-import { listFaultPairs, listSingleFaults } from './events/fault-cases.ts';
+import { listFaultPairs, listSingleFaults, withLosses } from './events/fault-cases.ts';
 
-const SAMPLE_SIZE = 200;
+const PAIR_COUNT = 200;
+const LOSS_COUNT = 80;
+
+const random = new SeededRandom(SEED);
 
 testFaultCases([
   ...listSingleFaults(),
-  ...new SeededRandom(SEED).shuffled(listFaultPairs()).slice(0, SAMPLE_SIZE),
+  ...random.shuffled(listFaultPairs()).slice(0, PAIR_COUNT),
+  ...random.shuffled(withLosses(listSingleFaults())).slice(0, LOSS_COUNT),
 ]);

@@ -1,11 +1,12 @@
-// A healthy team that does normal things gets no alert, and no standby stands in. model/scenario.ts explains the
-// clock, and how to print a timeline.
+// A healthy team that does normal things gets no alert, or one that it expects, and no standby stands in.
+// model/scenario.ts explains the clock, and how to print a timeline.
 
 import { describe, expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
+import { findOpenAlerts } from './checks/silence.ts';
 import { changeLeader } from './events/events.ts';
 import type { SimulatedHost } from './model/host.ts';
-import { LAYOUTS, playScenario, type Setup } from './model/scenario.ts';
+import { LAYOUTS, playScenario, SCRIPT_START_MS, type Setup } from './model/scenario.ts';
 import { manifestIn, type SimulatedCluster, simulatedSnapshotsIn } from './model/simulated-cluster.ts';
 import { passTime } from './model/time.ts';
 
@@ -13,6 +14,8 @@ const SETUPS = [
   ...Object.entries(LAYOUTS).map(([layout, destinations]) => ({ layout, destinations })),
   { layout: 'a write-only bucket', destinations: ['hourly'] as const, isWriteOnly: true },
 ].flatMap((setup) => [true, false].map((hasCanary) => ({ ...setup, hasCanary })));
+
+const NEXT_SNAPSHOT_MS = SCRIPT_START_MS + 40 * MINUTE_MS;
 
 describe.each(SETUPS)('with $layout, canary: $hasCanary', (setup) => {
   it('stays quiet during rolling reboots, even while a snapshot becomes due', async () => {
@@ -56,6 +59,73 @@ describe.each(SETUPS)('with $layout, canary: $hasCanary', (setup) => {
       await wait(5 * HOUR_MS);
       await reboot(cluster.leaderHost, cluster);
       await wait(4 * HOUR_MS);
+    });
+  });
+});
+
+/** `init` configures a canary. The README's setup has none. */
+const FIRST_SETUPS = [
+  { name: '"init" for a bucket', destinations: ['hourly'], hasCanary: true, hasRealPace: true },
+  { name: '"init local"', destinations: ['disk'], hasCanary: true, hasRealPace: true },
+  { name: 'the README', destinations: ['disk'], hasCanary: false, hasRealPace: true },
+] as const;
+
+describe.each(FIRST_SETUPS)('with the configuration from $name', (setup) => {
+  it.each([
+    { when: 'after', seconds: 30, leaderIndex: 0 },
+    { when: 'after', seconds: 30, leaderIndex: 1 },
+    { when: 'before', seconds: -10, leaderIndex: 0 },
+    { when: 'before', seconds: -10, leaderIndex: 1 },
+  ])('opens one incident if all nodes are sealed for three hours just $when a snapshot, and vault-$leaderIndex leads then', async ({
+    seconds,
+    leaderIndex,
+  }) => {
+    const unsealedMs = NEXT_SNAPSHOT_MS + seconds * 1_000 + 3 * HOUR_MS;
+    const { deliveries } = await playScenario(setup, async (cluster) => {
+      await passTime(unsealedMs - 3 * HOUR_MS);
+      // An operator unseals the nodes one after the other, and the last one leads.
+      for (const index of [0, 1, 2])
+        cluster.break(`vault${index}`, 'sealed', 3 * HOUR_MS + (index === leaderIndex ? 50_000 : 0));
+      await passTime(unsealedMs);
+      if (leaderIndex !== 0) cluster.leader = { hostIndex: leaderIndex, sinceMs: Date.now() };
+      await wait(HOUR_MS);
+    });
+
+    const warnings = setup.hasCanary ? [] : ['attention shop/vault/vault-1', 'attention shop/vault/vault-2'];
+    const firing = deliveries.filter(({ status }) => status !== 'resolved');
+    const others = firing.filter(({ id }) => id !== 'shop/vault').map(({ status, id }) => `${status} ${id}`);
+    expect([...new Set(others)].sort()).toEqual(warnings);
+    expect(firing).toContainEqual(expect.objectContaining({ id: 'shop/vault', status: 'failing' }));
+    expect(firing.filter(({ atMs, receiver }) => receiver === 'chat' && atMs > unsealedMs)).toEqual([]);
+    expect(findOpenAlerts(deliveries, unsealedMs + 5 * MINUTE_MS)).toEqual([]);
+  });
+
+  it('sends at most one alert about a node that joins after an hour, and resolves it', async () => {
+    const { deliveries, endMs } = await playScenario(setup, async (cluster) => {
+      const host = cluster.hosts[2]!;
+      await wait(35 * MINUTE_MS);
+      host.kill();
+      host.replace('vault-3');
+      cluster.break('vault2', 'not joined', 65 * MINUTE_MS);
+      host.start();
+      await wait(3 * HOUR_MS);
+    });
+
+    const firing = deliveries.filter(({ receiver, status }) => receiver === 'chat' && status !== 'resolved');
+    expect(firing).toMatchObject([{ hostIndex: 2, fix: expect.stringMatching(/^join it to your cluster/) }]);
+    expect(findOpenAlerts(deliveries, endMs)).toEqual([]);
+  });
+});
+
+describe.each(
+  SETUPS.filter(({ destinations }) => destinations.includes('hourly')),
+)('with $layout, canary: $hasCanary', (setup) => {
+  it.each([
+    1, 3, 8,
+  ])('stays quiet if the bucket is away for %i minutes at the scheduled time', async (minutes) => {
+    await expectQuiet({ ...setup, hasRealPace: true }, async (cluster) => {
+      await passTime(NEXT_SNAPSHOT_MS - 5_000);
+      cluster.break('hourly', 'down', minutes * MINUTE_MS);
     });
   });
 });

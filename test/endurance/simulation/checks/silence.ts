@@ -7,11 +7,17 @@
 //    intervals. A bucket that flaps counts as reachable.
 // 3. Within two intervals after the faults end, every alert is resolved. An incident that was closed too early
 //    reopens with the next repeated trigger.
+// 4. A loss is reported within one interval, if some daemon can list the bucket and reach the webhooks. For an
+//    engine, that time begins with the snapshot that shows it.
+// 5. Once the operator has dealt with a loss, no alert about it fires again.
+// 6. All nodes use one incident for one loss, and one for a cluster that is down.
+// 7. An alert is only `failing` while something is overdue or lost. `findCauseOfPage` has the exceptions.
 
 import { afterAll, expect, it } from 'vitest';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import { type FaultCase, playFaultCase, type TimedFault } from '../events/fault-cases.ts';
-import { type DestinationName, type Recording, SCENARIO_STEP_MS } from '../model/scenario.ts';
+import { isAboutLoss } from '../events/losses.ts';
+import { type DestinationName, type Recording, SCENARIO_STEP_MS, type Upload } from '../model/scenario.ts';
 import { clockTimeAt } from '../model/time.ts';
 import type { Delivery } from '../model/webhooks.ts';
 
@@ -39,12 +45,16 @@ const RULES = {
   '2. snapshots continue': demandSnapshots,
   '3. alerts are resolved': demandResolutions,
   '3. incidents reopen': demandRepeatedTriggers,
+  '4. a loss is reported': demandLossAlerts,
+  '5. a settled loss stays quiet': demandSettledLoss,
+  '6. there is one incident': demandOneIncident,
+  '7. a page has a cause': demandCauses,
 };
 
 /** Defines a test for each case, and prints the counts at the end. */
 export function testFaultCases(cases: readonly FaultCase[]): void {
   const counts = Object.entries(RULES).map(([name, rule]) => ({ name, rule, judged: 0, violated: 0 }));
-  const workingBackups = { cases: 0, paged: 0 };
+  const earlyPages = new Map<string, number>();
 
   for (const faultCase of cases)
     it(`keeps its promises with ${faultCase.name}`, async () => {
@@ -58,10 +68,10 @@ export function testFaultCases(cases: readonly FaultCase[]): void {
         count.violated++;
         violations.push(`expected ${unmet.text}`);
       }
-      if (findOverdueGaps(played).length === 0) {
-        workingBackups.cases++;
-        if (played.deliveries.some(({ status }) => status === 'failing')) workingBackups.paged++;
-      }
+      for (const cause of new Set(
+        findEarlyPages(played).map((page) => findCauseOfPage(played, page) ?? 'none'),
+      ))
+        earlyPages.set(cause, (earlyPages.get(cause) ?? 0) + 1);
       expect(violations).toEqual([]);
     });
 
@@ -69,9 +79,10 @@ export function testFaultCases(cases: readonly FaultCase[]): void {
     const lines = counts.map(
       ({ name, judged, violated }) => `${name}: violated in ${violated} of ${judged} cases`,
     );
-    lines.push(
-      `a "failing" alert while no snapshot is overdue: ${workingBackups.paged} of ${workingBackups.cases} cases`,
-    );
+    for (const [cause, count] of earlyPages)
+      lines.push(
+        `"failing" while nothing is overdue or lost: ${count} of ${cases.length} cases, cause: ${cause}`,
+      );
     // The reporter would hide `console.log` if the tests pass.
     process.stdout.write(`${lines.join('\n')}\n`);
   });
@@ -116,6 +127,7 @@ function* demandSnapshots(played: PlayedCase): Generator<Demand> {
     'bucket is down',
     'bucket refuses writes',
     'Vault stalls',
+    'all are sealed',
   ] as const;
   const canStoreAt = (atMs: number) =>
     [0, 1, 2].some((hostIndex) => !hasFault(played, hostIndex, atMs, obstacles));
@@ -155,6 +167,90 @@ function* demandRepeatedTriggers(played: PlayedCase): Generator<Demand> {
   }
 }
 
+function* demandLossAlerts(played: PlayedCase): Generator<Demand> {
+  const { loss, uploads, deliveries } = played;
+  if (!loss) return;
+  const showsLoss = ({ atMs, destination }: Upload) => destination === 'hourly' && atMs > loss.lostMs;
+  const visibleMs = loss.kind === 'an engine' ? uploads.find(showsLoss)!.atMs : loss.lostMs;
+  const obstacles = ['is stopped', 'crashes', 'has no bucket', 'has no webhook', 'bucket is down'] as const;
+  const canReport = [0, 1, 2].some(
+    (hostIndex) => !hasFault(played, hostIndex, visibleMs + HOUR_MS, obstacles),
+  );
+  const limitMs = (canReport ? visibleMs : Math.max(visibleMs, played.repairedMs)) + HOUR_MS;
+  for (const receiver of ['chat', 'PagerDuty'] as const) {
+    const alerts = deliveries.filter(
+      (delivery) => delivery.receiver === receiver && isAboutLoss(loss, delivery),
+    );
+    const text = `an alert about the loss in ${receiver} by ${clockTimeAt(limitMs)}`;
+    yield { text, isMet: hasFired(alerts, loss.lostMs, limitMs) };
+  }
+}
+
+function* demandSettledLoss({ loss, deliveries, endMs }: PlayedCase): Generator<Demand> {
+  if (!loss) return;
+  const alerts = deliveries.filter((delivery) => isAboutLoss(loss, delivery));
+  const text = `no alert about the loss after ${clockTimeAt(loss.settledMs)}`;
+  yield { text, isMet: !hasFired(alerts, loss.settledMs, endMs) };
+}
+
+function* demandOneIncident({ loss, faults, deliveries }: PlayedCase): Generator<Demand> {
+  const demand = (isRelevant: (delivery: Delivery) => boolean) => {
+    const ids = new Set(deliveries.filter(isRelevant).map(({ id }) => id));
+    return { text: `one incident instead of ${[...ids].join(', ')}`, isMet: ids.size <= 1 };
+  };
+  if (loss) yield demand((delivery) => isAboutLoss(loss, delivery));
+  // A standby that only knows its own disk also warns about its own Vault.
+  if (faults.some(({ kind }) => kind === 'all are sealed'))
+    yield demand(({ id, status }) => id.startsWith('shop/vault') && status === 'failing');
+}
+
+function* demandCauses(played: PlayedCase): Generator<Demand> {
+  for (const page of findEarlyPages(played)) {
+    const text = `no page from vault-${page.hostIndex} at ${clockTimeAt(page.atMs)}: ${page.text}`;
+    yield { text, isMet: findCauseOfPage(played, page) !== undefined };
+  }
+}
+
+/** A snapshot can arrive while a node confirms its alert, which takes up to two checks. */
+const CONFIRMATION_MS = 2 * SCENARIO_STEP_MS;
+
+/** Returns the alerts that made an incident `failing`, although nothing had been overdue or lost just before. */
+function findEarlyPages(played: PlayedCase): readonly Delivery[] {
+  const { loss, deliveries } = played;
+  const chat = deliveries.filter(({ receiver }) => receiver === 'chat');
+  return chat.filter((page) => {
+    const { id, status, atMs } = page;
+    if (status !== 'failing' || (loss && isAboutLoss(loss, page))) return false;
+    const isFailingAlready = findOpenAlerts(chat, atMs - 1).some(
+      (open) => open.id === id && open.status === status,
+    );
+    const isOverdue = findOverdueGaps(played).some(
+      (gap) => gap.overdueMs <= atMs && atMs <= gap.toMs + CONFIRMATION_MS,
+    );
+    // Without its latest snapshot, the bucket needs a new one at once.
+    const lacksLatest =
+      loss &&
+      loss.kind !== 'an engine' &&
+      loss.kind !== 'an older snapshot' &&
+      atMs > loss.lostMs &&
+      !played.uploads.some(
+        (upload) =>
+          upload.destination === 'hourly' &&
+          upload.atMs > loss.lostMs &&
+          upload.atMs + CONFIRMATION_MS < atMs,
+      );
+    return !isFailingAlready && !isOverdue && !lacksLatest;
+  });
+}
+
+function findCauseOfPage(played: PlayedCase, { hostIndex, atMs, text }: Delivery): string | undefined {
+  if (text.includes('denied')) return 'a denied write, which no retry cures';
+  const hasLostBucket = hasFault(played, hostIndex, atMs, ['has no bucket']);
+  if (hostIndex > 0 && hasLostBucket && !played.hasCanary)
+    return 'a standby without a canary has lost the bucket';
+  return played.destinations.every((name) => name === 'disk') ? 'a node only knows its own disk' : undefined;
+}
+
 function findOverdueGaps(played: PlayedCase): readonly Gap[] {
   return played.destinations
     .flatMap((name) => findGaps(played, name))
@@ -180,7 +276,7 @@ function selectDeliveries(
   receiver: Delivery['receiver'],
   { destination, fromMs }: Gap,
 ): readonly Delivery[] {
-  const pattern = new RegExp(`^shop/(snapshots|snapshots/${destination}|stand_in|vault/.*)$`);
+  const pattern = new RegExp(`^shop/(snapshots|snapshots/${destination}|stand_in|vault|vault/.*)$`);
   const isSufficientWarning = ({ id, atMs }: Delivery) =>
     id.startsWith(`shop/access/${destination}/`) &&
     uploads.some((upload) => upload.isFromLeader && upload.atMs > fromMs + MINUTE_MS && upload.atMs <= atMs);
@@ -191,7 +287,7 @@ function selectDeliveries(
 }
 
 /** In the chat, each node has to resolve its own alert. In PagerDuty, the last event of any node counts. */
-function findOpenAlerts(deliveries: readonly Delivery[], atMs: number): readonly Delivery[] {
+export function findOpenAlerts(deliveries: readonly Delivery[], atMs: number): readonly Delivery[] {
   const latest = new Map<string, Delivery>();
   for (const delivery of deliveries) {
     const { receiver, id, hostIndex } = delivery;

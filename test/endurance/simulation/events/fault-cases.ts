@@ -1,13 +1,21 @@
 // The cases of the fault matrix: every fault and every pair of faults, in each layout, with and without a canary.
+// Further cases lose something while a fault lasts.
 
 import { HOUR_MS, MINUTE_MS } from '../../../../src/base/units.ts';
 import type { SeededRandom } from '../../../support/helpers/seeded-random.ts';
 import { LAYOUTS, playScenario, type Recording, SCRIPT_START_MS, type Setup } from '../model/scenario.ts';
 import type { SimulatedCluster } from '../model/simulated-cluster.ts';
 import { passTime } from '../model/time.ts';
+import { LOSSES, playLoss, type TimedLoss } from './losses.ts';
 
 const NODE_FAULTS = ['is stopped', 'crashes', 'has no bucket', 'has no webhook'] as const;
-const SHARED_FAULTS = ['bucket refuses writes', 'bucket flaps', 'bucket is down', 'Vault stalls'] as const;
+const SHARED_FAULTS = [
+  'bucket refuses writes',
+  'bucket flaps',
+  'bucket is down',
+  'Vault stalls',
+  'all are sealed',
+] as const;
 
 /** "Bucket" means the hourly one. The other destination keeps working. */
 export interface TimedFault {
@@ -23,6 +31,7 @@ export interface FaultCase extends Setup {
   readonly faults: readonly TimedFault[];
   /** When all faults end. */
   readonly repairedMs: number;
+  readonly loss?: TimedLoss;
 }
 
 const FAULTS: readonly TimedFault[] = [
@@ -57,6 +66,28 @@ export function listStaggeredPairs(random: SeededRandom): readonly FaultCase[] {
   });
 }
 
+/** A loss happens before a standby can have stood in, at 21:42, or afterward, at 23:22. */
+const LOSS_DELAYS_MINUTES = [22, 122];
+
+/** Adds each loss to each case that has a bucket. The operator deals with it 73 minutes after the faults end. */
+export function withLosses(cases: readonly FaultCase[]): readonly FaultCase[] {
+  const withLoss = (faultCase: FaultCase, kind: TimedLoss['kind'], minutes: number): FaultCase => ({
+    ...faultCase,
+    name: `${faultCase.name}, and ${kind} is lost after ${minutes} minutes`,
+    hasHistory: true,
+    loss: {
+      kind,
+      lostMs: SCRIPT_START_MS + minutes * MINUTE_MS,
+      settledMs: faultCase.repairedMs + 73 * MINUTE_MS,
+    },
+  });
+  return cases
+    .filter(({ destinations }) => destinations.includes('hourly'))
+    .flatMap((faultCase) =>
+      LOSSES.flatMap((kind) => LOSS_DELAYS_MINUTES.map((minutes) => withLoss(faultCase, kind, minutes))),
+    );
+}
+
 function inEachSetup(faults: readonly TimedFault[]): readonly FaultCase[] {
   const needsBucket = faults.some(({ kind }) => kind.includes('bucket'));
   return Object.keys(LAYOUTS)
@@ -79,10 +110,11 @@ function describeFault({ kind, hostIndex, fromMs }: TimedFault): string {
   return `${hostIndex === undefined ? '' : `vault-${hostIndex} `}${kind}${delay}`;
 }
 
-/** Plays the faults, and two more intervals after their end. */
+/** Plays the faults and the loss, and two more intervals after their end. */
 export async function playFaultCase(faultCase: FaultCase): Promise<Recording> {
-  const { faults, repairedMs } = faultCase;
-  return await playScenario(faultCase, async (cluster) => {
+  const { faults, repairedMs, loss } = faultCase;
+  return await playScenario(faultCase, async (cluster, deliveries) => {
+    if (loss) playLoss(loss, cluster, deliveries);
     for (const fault of faults) {
       await passTime(fault.fromMs);
       cluster.note(describeFault(fault));
@@ -91,7 +123,7 @@ export async function playFaultCase(faultCase: FaultCase): Promise<Recording> {
     await passTime(repairedMs);
     cluster.note('the faults end');
     for (const host of cluster.hosts) if (!host.isRunning) host.start();
-    await passTime(repairedMs + 2 * HOUR_MS);
+    await passTime((loss?.settledMs ?? repairedMs) + 2 * HOUR_MS);
   });
 }
 
@@ -104,6 +136,7 @@ function startFault({ kind, hostIndex }: TimedFault, repairedMs: number, cluster
   if (kind === 'bucket is down') cluster.break('hourly', 'down', ms);
   if (kind === 'bucket refuses writes') cluster.break('hourly', 'read-only', ms);
   if (kind === 'Vault stalls') cluster.break('vault0', 'stalls', ms);
+  if (kind === 'all are sealed') for (const index of [0, 1, 2]) cluster.break(`vault${index}`, 'sealed', ms);
   if (kind === 'bucket flaps')
     for (let delayMs = 0; delayMs < ms; delayMs += 50 * MINUTE_MS)
       setTimeout(() => cluster.break('hourly', 'down', Math.min(6 * MINUTE_MS, ms - delayMs)), delayMs);

@@ -46,6 +46,8 @@ export class SimulatedHost {
   appliedSettings: SimulationSettings;
   /** A `retain` that replaces the cluster's, from the next start or reload on. */
   wrongRetain: Pick<SimulationSettings, 'last' | 'daily'> | undefined;
+  /** These keys replace those that all hosts have, from the next start or reload on. */
+  ownConfiguration: object = {};
   /** Whether the last reload had an invalid configuration. */
   isMistyped = false;
   /** When an invalid configuration was last corrected. */
@@ -344,6 +346,7 @@ export class SimulatedHost {
       log: { format: 'json' },
       aws_storage: buckets.map(configureBucket),
       ...this.#cluster.shape.configuration,
+      ...this.ownConfiguration,
     };
     writeFileSync(join(this.#directory, 'snapshot.json'), JSON.stringify(configuration), { mode: 0o600 });
   }

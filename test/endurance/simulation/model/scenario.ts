@@ -37,6 +37,8 @@ export interface Setup {
   readonly hasRealPace?: boolean;
   readonly frequency?: string;
   readonly isWriteOnly?: boolean;
+  /** Whether there are three snapshots when the script begins, of which retention deletes none. */
+  readonly hasHistory?: boolean;
 }
 
 export interface Upload {
@@ -54,7 +56,7 @@ export interface Recording {
 
 export async function playScenario(
   setup: Setup,
-  script: (cluster: SimulatedCluster) => Promise<void>,
+  script: (cluster: SimulatedCluster, deliveries: readonly Delivery[]) => Promise<void>,
 ): Promise<Recording> {
   const home = await scratchDirectory();
   const random = new SeededRandom(1);
@@ -97,13 +99,14 @@ export async function playScenario(
     (_, index) => new SimulatedHost(index, cluster, observer, home),
   );
 
-  await passTime(SCRIPT_START_MS - 20 * MINUTE_MS);
+  const historyMs = setup.hasHistory ? 2 * HOUR_MS : 0;
+  await passTime(SCRIPT_START_MS - 20 * MINUTE_MS - historyMs);
   for (const host of cluster.hosts) {
     host.start();
     await passTime(Date.now() + MINUTE_MS);
   }
   await passTime(SCRIPT_START_MS);
-  await script(cluster);
+  await script(cluster, deliveries);
 
   const endMs = Date.now();
   for (const host of cluster.hosts) host.kill();
@@ -113,12 +116,12 @@ export async function playScenario(
   return { uploads, deliveries, endMs };
 }
 
-function configurationOf({ destinations, frequency = '1h', isWriteOnly }: Setup): object {
+function configurationOf({ destinations, frequency = '1h', isWriteOnly, hasHistory }: Setup): object {
   const buckets = destinations.filter((name) => name !== 'disk');
   return {
     cluster: { name: 'shop' },
     frequency,
-    retain: isWriteOnly ? undefined : 5,
+    retain: isWriteOnly || hasHistory ? undefined : 5,
     verify_schedule: undefined,
     aws_storage: buckets.map((name) => ({
       name,

@@ -18,7 +18,9 @@ export interface Delivery {
   /** The public ID, such as `shop/snapshots/near`. It is PagerDuty's `dedup_key`. */
   readonly id: string;
   readonly status: 'attention' | 'failing' | 'resolved';
+  /** The message and its fix. Both are empty for PagerDuty. */
   readonly text: string;
+  readonly fix: string;
 }
 
 type Content = Omit<Delivery, 'atMs' | 'hostIndex'>;
@@ -58,13 +60,19 @@ export function startWebhooks(cluster: SimulatedCluster, onDelivery: (delivery: 
 
 function parseChatMessage(body: string): readonly Content[] {
   const { firing, resolved } = JSON.parse(body);
-  return [...firing, ...resolved].map(({ ids: [id], kind, level, message }) => {
-    return { receiver: 'chat', id, status: kind === 'resolved' ? kind : level, text: message };
+  return [...firing, ...resolved].map(({ ids: [id], kind, level, message, fix }) => {
+    return { receiver: 'chat', id, status: kind === 'resolved' ? kind : level, text: message, fix };
   });
 }
 
 function parsePagerDutyEvent(body: string): Content {
   const { event_action, dedup_key: id, payload } = JSON.parse(body);
   const level = payload?.severity === 'critical' ? 'failing' : 'attention';
-  return { receiver: 'PagerDuty', id, status: event_action === 'resolve' ? 'resolved' : level, text: '' };
+  return {
+    receiver: 'PagerDuty',
+    id,
+    status: event_action === 'resolve' ? 'resolved' : level,
+    text: '',
+    fix: '',
+  };
 }

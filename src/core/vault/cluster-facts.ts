@@ -10,7 +10,8 @@ export async function getSealStatus(server: Server, signal: AbortSignal): Promis
   const { initialized, sealed, storage_type: storage } = sealStatus;
   if (!initialized)
     throw vaultError('vault_sealed', 'not initialized', {
-      advice: advise`initialize it, or bootstrap it from a snapshot: ${cli('bootstrap')}`,
+      advice: advise`join it to your cluster. For a new cluster, initialize it, or bootstrap it from a snapshot:
+        ${cli('bootstrap')}`,
     });
   if (sealed) throw vaultError('vault_sealed', 'sealed');
   if (storage === 'raft') return sealStatus;

@@ -13,12 +13,20 @@
 // first, so the public ID stays the same, too. The format of the public ID must not change: webhooks get it
 // in `ids`, and PagerDuty as the `dedup_key`. `publicIdOf` is in `message.ts`.
 
-import type { ClusterState } from '../../core/cluster/state/cluster-state.ts';
+import { MINUTE_MS } from '../../base/units.ts';
+import { gracePeriodMs } from '../../core/cluster/deadline.ts';
+import { type ClusterState, notBefore, type Time } from '../../core/cluster/state/cluster-state.ts';
 import { textPartsOf } from '../../errors.ts';
 import { toSharedFix } from '../problems/fix.ts';
 import type { Problem } from '../problems/problem.ts';
 import { runChecks, toProblem } from '../problems/problems.ts';
-import { isNodeProblem, isReporter } from '../problems/reporter.ts';
+import {
+  hasSharedDestination,
+  isNodeProblem,
+  isOnlyOwnVaultDown,
+  isReporter,
+  witnessedDestinations,
+} from '../problems/reporter.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 import type { Alert } from './message.ts';
 
@@ -30,31 +38,76 @@ export interface ClusterAlerts {
    */
   readonly all: readonly Alert[];
   readonly toSend: readonly Alert[];
+  /**
+   * The alerts about stored files that no listing has confirmed since the previous check. An operator might have
+   * ended them on another node meanwhile.
+   */
+  readonly outdated: readonly Alert[];
+  readonly sightings: Sightings;
+}
+
+/** What a check passes on to the next one. */
+export interface Sightings {
+  readonly checkedAt: Time;
+  /** For the local key of each problem, this has when the process first saw it, and the listings that show it. */
+  readonly byKey: ReadonlyMap<string, { readonly foundAt: Time; readonly listings: string }>;
 }
 
 /**
  * Turns the problems of a cluster into alerts. Some problems normally have to last for a while before their
- * alert is sent. With `skipDelays`, those alerts are sent right away.
+ * alert is sent. If this is the last check of the process, those alerts are sent right away.
  */
-export function findAlerts(state: ClusterState, now: Date, skipDelays: boolean): ClusterAlerts {
+export function findAlerts(
+  state: ClusterState,
+  now: Date,
+  isLastCheck: boolean,
+  previous?: Sightings,
+): ClusterAlerts {
   const { cluster, key } = state;
-  const all = runChecks(state, now).map((draft) => {
+  const all = runChecks(state, now, isLastCheck).map((draft) => {
     const problem = toProblem(draft, state);
     const shared = toSharedFix(draft.advice, state);
     const sharedFields = shared && { shared_fix: String(shared), shared_fix_parts: textPartsOf(shared) };
     return { id: alertIdOf(state, problem), ...problem, ...sharedFields, cluster, key };
   });
-  const toSend = all.filter((alert) => {
+
+  const toSend: Alert[] = [];
+  const outdated: Alert[] = [];
+  const byKey = new Map<string, { foundAt: Time; listings: string }>();
+  for (const alert of all) {
+    const before = previous?.byKey.get(localKeyOf(alert));
+    // Some problems are dated much earlier than they appear, such as the damage to an old snapshot.
+    const foundAt = before?.foundAt ?? notBefore(alert.since, previous?.checkedAt);
+    const listings = witnessedDestinations(state, alert)
+      .map(({ listed_at }) => listed_at)
+      .join();
+    byKey.set(localKeyOf(alert), { foundAt, listings });
+
     // The topic `notify` means that alerts cannot be delivered. An alert about that problem would not arrive
     // either.
-    if (alert.topic === 'notify') return false;
-    return (skipDelays || hasLastedLongEnough(alert, now)) && isReporter(state, alert, now);
-  });
-  return { state, all, toSend };
+    if (alert.topic === 'notify' || !isReporter(state, alert, now, foundAt)) continue;
+    if (isLastCheck || hasLastedLongEnough(alert, state, now)) toSend.push(alert);
+    if (isAboutSharedFiles(alert, state) && listings === before?.listings) outdated.push(alert);
+  }
+  return { state, all, toSend, outdated, sightings: { checkedAt: now.toISOString(), byKey } };
 }
 
-function hasLastedLongEnough({ topic, level, since }: Problem, now: Date): boolean {
+const MAX_NEW_STANDBY_WAIT_MS = 5 * MINUTE_MS;
+
+function hasLastedLongEnough({ topic, level, since }: Problem, state: ClusterState, now: Date): boolean {
+  // After an outage of Vault, the deadline is long past, but the leader's daemon has not had its chance yet. So a
+  // new standby waits for an interval, which is two grace periods.
+  if (topic === 'snapshots' && state.standby_since) {
+    const intervalsMs = state.destinations.map((destination) => 2 * gracePeriodMs(destination));
+    const standbyMs = now.getTime() - Date.parse(state.standby_since);
+    if (standbyMs < Math.min(MAX_NEW_STANDBY_WAIT_MS, ...intervalsMs)) return false;
+  }
   return level === 'failing' || now.getTime() - Date.parse(since) >= rulesOfTopic(topic).delayMs;
+}
+
+function isAboutSharedFiles(problem: Problem, state: ClusterState): boolean {
+  const { resolvedBy } = rulesOfTopic(problem.topic);
+  return (resolvedBy === 'listing' || resolvedBy === 'manifests') && !isNodeProblem(state, problem);
 }
 
 /**
@@ -64,7 +117,10 @@ function hasLastedLongEnough({ topic, level, since }: Problem, now: Date): boole
  */
 function alertIdOf(state: ClusterState, problem: Problem): string {
   const { topic, destination = '' } = problem;
-  const node = topic === 'vault' || isNodeProblem(state, problem) ? state.node : '';
+  // A mass deletion that is only on this node's disk so far reaches the shared destinations later.
+  const willBeShared = topic === 'mass_deletion' && hasSharedDestination(state);
+  const isOwn = isOnlyOwnVaultDown(state, problem) || (isNodeProblem(state, problem) && !willBeShared);
+  const node = isOwn ? state.node : '';
   return [topic, destination, node].filter(Boolean).join('/');
 }
 

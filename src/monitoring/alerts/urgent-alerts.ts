@@ -49,17 +49,12 @@ export class UrgentAlerts {
       // A stand-in's alert replaces the one about the overdue snapshot, which has already waited.
       const isStandIn = alert.topic === 'stand_in';
       if (!isStandIn && alert.topic !== 'missing' && !isAboutOverdueSnapshot(alert, state)) continue;
-      const isToSend = toSend.includes(alert);
-      // A standby normally finds an overdue snapshot well before it may report it. If not, it has just recovered
-      // from an outage of Vault, and the new leader gets a whole interval for its first snapshot.
-      const followsOutage = state.role === 'standby' && alert.topic !== 'missing' && isToSend;
-      const intervals = followsOutage ? 1 : 1 / 3;
-      const waitMs = isStandIn ? 0 : intervals * Math.max(intervalMs, MIN_INTERVAL_MS);
+      const waitMs = isStandIn ? 0 : Math.max(intervalMs, MIN_INTERVAL_MS) / 3;
       const urgentAtMs = previous?.get(localKeyOf(alert))?.urgentAtMs ?? monotonicMs + waitMs;
       const missing = state.destinations.find(({ name }) => name === alert.destination)?.missing.join();
       findings.set(localKeyOf(alert), {
         urgentAtMs,
-        isUrgent: isToSend && monotonicMs >= urgentAtMs,
+        isUrgent: toSend.includes(alert) && monotonicMs >= urgentAtMs,
         missing,
       });
     }

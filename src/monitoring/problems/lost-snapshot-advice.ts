@@ -153,6 +153,9 @@ export function acceptCommand(
   state: ClusterState,
 ): Advice {
   const { node, destinations } = state;
+  // The leader's disk records a mass deletion, too, and only the leader can accept it there.
+  const needsLeader = what === 'mass-deletion' && state.role === 'standby' && destinations.some(isLocal);
+  if (needsLeader && !affected.some(isLocal)) return advise`${cli(`accept ${what}`)} on the leader`;
   const needsFlag = affected.length === 1 && destinations.length > 1;
   const destination = needsFlag ? ` --destination ${toShellWord(affected[0]!.name)}` : '';
   const isOnlyKnownHere = (candidate: DestinationState) =>

@@ -12,7 +12,7 @@ export const ProblemSchema = v.object({
   destination: v.exactOptional(v.string()),
   /**
    * The level is `failing` if snapshots are overdue, missing or damaged, or cannot be taken. If only the oldest
-   * snapshots are missing, it is `attention`.
+   * snapshots are missing, or a retry might still succeed in time, it is `attention`.
    */
   level: v.picklist(['failing', 'attention']),
   /** The error code, which decides the exit code of a command. */

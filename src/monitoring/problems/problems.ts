@@ -34,11 +34,12 @@ export function toProblem({ advice, ...draft }: ProblemDraft, state: ClusterStat
   return { ...draft, ...toFixFields(addClusterFlag(advice, state)), guide: guideOfTopic(draft.topic) };
 }
 
-export function runChecks(state: ClusterState, now: Date): readonly ProblemDraft[] {
+/** With `isLastCheck`, the process is about to end, so it will not retry a failed snapshot. */
+export function runChecks(state: ClusterState, now: Date, isLastCheck = false): readonly ProblemDraft[] {
   // The checks run in order of importance. If several checks find a problem with the same topic and
   // destination, only the first of those problems is kept.
   const drafts = [
-    ...checkSnapshots(state, now),
+    ...checkSnapshots(state, now, isLastCheck),
     ...state.destinations.flatMap((destination) => [...checkDestinationContents(destination, state)]),
     ...checkMassDeletions(state),
     ...checkProcess(state),

@@ -139,8 +139,11 @@ export function applyListing(
     reachable_since: destination.failure ? now.toISOString() : (destination.reachable_since ?? listed_at),
     last_drill: latestDrill(drills),
     // Keep listing while snapshots are missing or damaged, because an operator might copy them back at any
-    // time.
-    is_outdated: missing.length > 0 || snapshots.some(({ state }) => state === 'damaged'),
+    // time. The same holds for a mass deletion, which an operator can accept on another node.
+    is_outdated:
+      missing.length > 0 ||
+      snapshots.some(({ state }) => state === 'damaged') ||
+      Boolean(catalog?.losses.length),
   };
   const merged = rememberFiles(rememberCatalog(destination, catalog, folder), listing.added);
   return withMemory(listed, { ...merged, catalog_version });

@@ -153,10 +153,11 @@ export function acceptCommand(
   state: ClusterState,
 ): Advice {
   const { node, destinations } = state;
-  // The leader's disk records a mass deletion, too, and only the leader can accept it there.
-  const needsLeader = what === 'mass-deletion' && state.role === 'standby' && destinations.some(isLocal);
-  if (needsLeader && !affected.some(isLocal)) return advise`${cli(`accept ${what}`)} on the leader`;
-  const needsFlag = affected.length === 1 && destinations.length > 1;
+  // Every destination records a mass deletion sooner or later. Only the leader can accept it on its own disk.
+  const isMassDeletion = what === 'mass-deletion';
+  if (isMassDeletion && state.role === 'standby' && destinations.some(isLocal) && !affected.some(isLocal))
+    return advise`${cli('accept mass-deletion')} on the leader`;
+  const needsFlag = !isMassDeletion && affected.length === 1 && destinations.length > 1;
   const destination = needsFlag ? ` --destination ${toShellWord(affected[0]!.name)}` : '';
   const isOnlyKnownHere = (candidate: DestinationState) =>
     candidate.is_per_node ||

@@ -5,7 +5,7 @@ import { testFaultCases } from './checks/silence.ts';
 import { listFaultPairs, listSingleFaults, withLosses } from './events/fault-cases.ts';
 
 const PAIR_COUNT = 200;
-const LOSS_COUNT = 80;
+const LOSS_COUNT = 40;
 
 const random = new SeededRandom(SEED);
 

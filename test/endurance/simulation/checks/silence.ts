@@ -2,7 +2,7 @@
 // arrived, and knows none of the daemon's rules:
 //
 // 1. If a snapshot is overdue, an alert arrives within one interval. Two faults always leave a daemon that runs and
-//    reaches the webhooks. `mayBeSilent` has the two exceptions.
+//    reaches the webhooks. `mayBeSilent` has the exception.
 // 2. While some daemon can fetch a snapshot and reach the hourly bucket, no gap there exceeds two and a half
 //    intervals. A bucket that flaps counts as reachable.
 // 3. Within two intervals after the faults end, every alert is resolved. An incident that was closed too early
@@ -91,9 +91,10 @@ export function testFaultCases(cases: readonly FaultCase[]): void {
 function* demandAlerts(played: PlayedCase): Generator<Demand> {
   for (const gap of findOverdueGaps(played)) {
     // No case lasts for a day, so an alert about the daily bucket already has to arrive by the end of the faults.
-    const limitMs = gap.destination === 'daily' ? played.repairedMs : gap.overdueMs + HOUR_MS;
+    let limitMs = gap.destination === 'daily' ? played.repairedMs : gap.overdueMs + HOUR_MS;
     const isRepairedInTime = Math.max(played.repairedMs, gap.toMs) < limitMs;
     if (isRepairedInTime || mayBeSilent(played, gap, limitMs)) continue;
+    if (hasMuteStandIn(played, gap, limitMs)) limitMs += 3 * SCENARIO_STEP_MS;
     for (const receiver of ['chat', 'PagerDuty'] as const) {
       const deliveries = selectDeliveries(played, receiver, gap);
       const wasOpen = findOpenAlerts(deliveries, gap.overdueMs).length > 0;
@@ -103,12 +104,13 @@ function* demandAlerts(played: PlayedCase): Generator<Demand> {
   }
 }
 
-function mayBeSilent(played: PlayedCase, { destination, fromMs }: Gap, atMs: number): boolean {
-  // A standby without a canary cannot see the leader's disk.
-  const isLeaderMute = isMute(played, 0, atMs);
-  if (destination === 'disk' && !played.hasCanary && isLeaderMute) return true;
+/** A standby without a canary cannot see the leader's disk. */
+function mayBeSilent(played: PlayedCase, { destination }: Gap, atMs: number): boolean {
+  return destination === 'disk' && !played.hasCanary && isMute(played, 0, atMs);
+}
 
-  // A stand-in that keeps the snapshots coming may be unable to reach the webhooks.
+/** If a stand-in cannot reach the webhooks, the other standby reports it, a grace period after its first snapshot. */
+function hasMuteStandIn(played: PlayedCase, { destination, fromMs }: Gap, atMs: number): boolean {
   const stored = played.uploads.filter((upload) => upload.destination === destination && upload.atMs <= atMs);
   // Of two simultaneous snapshots, the later one is from the host whose clock is further ahead.
   const latest = stored.sort((a, b) => b.atMs - a.atMs || b.hostIndex - a.hostIndex)[0]!;
@@ -160,7 +162,7 @@ function* demandRepeatedTriggers(played: PlayedCase): Generator<Demand> {
       let limitMs = closedMs + REOPEN_WITHIN_MS;
       // If the sender can no longer repeat it, the other nodes have as long as for a first alert.
       if (isMute(played, hostIndex, limitMs)) limitMs = Math.max(limitMs, gap.overdueMs + HOUR_MS);
-      if (limitMs >= gap.toMs || mayBeSilent(played, gap, limitMs)) continue;
+      if (limitMs >= gap.toMs || mayBeSilent(played, gap, limitMs) || hasMuteStandIn(played, gap, limitMs)) continue;
       const text = `another trigger about ${gap.destination} by ${clockTimeAt(limitMs)}`;
       yield { text, isMet: hasFired(events, closedMs, limitMs) };
     }
@@ -244,7 +246,7 @@ function findEarlyPages(played: PlayedCase): readonly Delivery[] {
 }
 
 function findCauseOfPage(played: PlayedCase, { hostIndex, atMs, text }: Delivery): string | undefined {
-  if (text.includes('denied')) return 'a denied write, which no retry cures';
+  if (/denied|was killed/.test(text)) return 'no retry cures a denied write or a crash loop';
   const hasLostBucket = hasFault(played, hostIndex, atMs, ['has no bucket']);
   if (hostIndex > 0 && hasLostBucket && !played.hasCanary)
     return 'a standby without a canary has lost the bucket';

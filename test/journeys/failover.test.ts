@@ -7,6 +7,7 @@ import { takenAt } from '../../src/core/snapshot/name.ts';
 import { Bucket } from '../support/catalog/bucket.ts';
 import { ProgramHost, stopDaemon } from '../support/catalog/program-host.ts';
 import { WebReceiver } from '../support/fakes/web-receiver.ts';
+import { until } from '../support/helpers/wait.ts';
 import type { RunningProgram } from '../support/program/program.ts';
 import { sharedSeaweedfs } from '../support/servers/storage/seaweedfs.ts';
 import { startCluster } from '../support/servers/vault/cluster.ts';
@@ -60,7 +61,10 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   // When the leader's daemon is back, it notices that a snapshot was deleted in the meantime. The test raises
   // `retain`, because otherwise that snapshot would be due for deletion after a few seconds anyway.
   await hosts.get(leader)!.configure({ retain: 1000 });
-  await bucket.delete((await bucket.snapshots()).at(-2)!);
+  const lost = (await bucket.snapshots()).at(-2)!;
+  // If two nodes store snapshots at once, a snapshot is only sure to be missed once a catalog lists it.
+  await until('the catalog to list the snapshot', async () => (await bucket.cataloguedFiles()).includes(lost));
+  await bucket.delete(lost);
   daemons.set(leader, hosts.get(leader)!.spawnDaemon());
   await untilAlert(leader, 'missing');
 

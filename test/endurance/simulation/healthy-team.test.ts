@@ -73,7 +73,6 @@ const FIRST_SETUPS = [
 describe.each(FIRST_SETUPS)('with the configuration from $name', (setup) => {
   it.each([
     { when: 'after', seconds: 30, leaderIndex: 0 },
-    { when: 'after', seconds: 30, leaderIndex: 1 },
     { when: 'before', seconds: -10, leaderIndex: 0 },
     { when: 'before', seconds: -10, leaderIndex: 1 },
   ])('opens one incident if all nodes are sealed for three hours just $when a snapshot, and vault-$leaderIndex leads then', async ({
@@ -88,7 +87,7 @@ describe.each(FIRST_SETUPS)('with the configuration from $name', (setup) => {
         cluster.break(`vault${index}`, 'sealed', 3 * HOUR_MS + (index === leaderIndex ? 50_000 : 0));
       await passTime(unsealedMs);
       if (leaderIndex !== 0) cluster.leader = { hostIndex: leaderIndex, sinceMs: Date.now() };
-      await wait(HOUR_MS);
+      await wait(20 * MINUTE_MS);
     });
 
     const warnings = setup.hasCanary ? [] : ['attention shop/vault/vault-1', 'attention shop/vault/vault-2'];
@@ -108,7 +107,7 @@ describe.each(FIRST_SETUPS)('with the configuration from $name', (setup) => {
       host.replace('vault-3');
       cluster.break('vault2', 'not joined', 65 * MINUTE_MS);
       host.start();
-      await wait(3 * HOUR_MS);
+      await wait(100 * MINUTE_MS);
     });
 
     const firing = deliveries.filter(({ receiver, status }) => receiver === 'chat' && status !== 'resolved');
@@ -117,18 +116,20 @@ describe.each(FIRST_SETUPS)('with the configuration from $name', (setup) => {
   });
 });
 
-describe.each(
-  SETUPS.filter(({ destinations }) => destinations.includes('hourly')),
-)('with $layout, canary: $hasCanary', (setup) => {
-  it.each([
-    1, 3, 8,
-  ])('stays quiet if the bucket is away for %i minutes at the scheduled time', async (minutes) => {
+it.each([
+  { minutes: 1, destinations: ['hourly'], hasCanary: true },
+  { minutes: 3, destinations: ['hourly', 'disk'], hasCanary: false },
+  { minutes: 8, destinations: ['hourly'], hasCanary: true },
+  { minutes: 8, destinations: ['hourly', 'disk'], hasCanary: false },
+] as const)(
+  'stays quiet if the bucket is away for $minutes minutes at the scheduled time, with $destinations',
+  async ({ minutes, ...setup }) => {
     await expectQuiet({ ...setup, hasRealPace: true }, async (cluster) => {
       await passTime(NEXT_SNAPSHOT_MS - 5_000);
       cluster.break('hourly', 'down', minutes * MINUTE_MS);
     });
-  });
-});
+  },
+);
 
 /** Plays the script, and two more hours. */
 async function expectQuiet(

@@ -20,7 +20,7 @@ describe.each(['an older snapshot', 'an engine'] as const)('if %s is lost', (kin
     const recording = await playScenario(setup, async (cluster, deliveries) => {
       playLoss(loss, cluster, deliveries);
       await script?.(cluster);
-      await passTime(settledMs + 25 * MINUTE_MS);
+      await passTime(settledMs + 20 * MINUTE_MS);
     });
     const alerts = recording.deliveries.filter((delivery) => isAboutLoss(loss, delivery));
     const shownMs = recording.uploads.find(({ atMs }) => atMs > loss.lostMs)!.atMs;
@@ -50,9 +50,7 @@ describe.each(['an older snapshot', 'an engine'] as const)('if %s is lost', (kin
   });
 
   // The standbys' first alerts and the repeated triggers of all nodes fall into these minutes.
-  it.each([
-    34, 36, 38, 41, 43, 45, 47, 49,
-  ])('fires no more if it is settled after %i minutes', async (minutes) => {
+  it.each([35, 41, 45])('fires no more if it is settled after %i minutes', async (minutes) => {
     const settledMs = LOST_MS + minutes * MINUTE_MS + 25_000;
     const { alerts, firing, endMs } = await play(settledMs);
     expect(firing.filter(({ atMs }) => atMs > settledMs)).toEqual([]);

@@ -71,15 +71,19 @@ describe('an alert within one interval', () => {
       expect(sent.toSorted()).toEqual(['standby: snapshots', 'watcher: snapshots']);
     });
 
-    it('reports a missing snapshot on the leader and the watcher', async () => {
+    it('reports a missing snapshot on the leader and the watcher, and a grace period later on a standby', async () => {
       const { bucket, sent, advanceTo } = await startNodes(frequency);
       // The leader has just listed the bucket, so it notices the loss as late as possible.
       await advanceTo(2.01);
 
       bucket.objects.delete(`snaps/${snapshotNamesIn(bucket)[1]}`);
 
+      await advanceTo(2.51);
+      expect(sent).not.toContain('standby: missing');
       await advanceTo(3.01);
-      expect(sent.toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+      expect(sent.slice(0, 2).toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+      await advanceTo(4.01);
+      expect(sent.slice(2)).toEqual(['standby: missing']);
     });
 
     it('reports the loss of the latest snapshot while older ones are already missing', async () => {
@@ -93,7 +97,7 @@ describe('an alert within one interval', () => {
       bucket.objects.delete(`snaps/${snapshotNamesIn(bucket).toSorted().at(-1)}`);
 
       await advanceTo(7.01);
-      expect(sent.toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+      expect(sent.toSorted()).toEqual(['leader: missing', 'standby: missing', 'watcher: missing']);
     });
 
     it('reports an emptied bucket on a standby if the leader has lost its state', async () => {
@@ -274,20 +278,21 @@ describe.each(FREQUENCIES)('with an interval of %s, there is no alert', (frequen
 });
 
 describe('an emptied bucket', () => {
-  it('is left to a leader that has its state, and stays failing after the next snapshots', async () => {
+  it('is first reported by a leader that has its state, and stays failing after the next snapshots', async () => {
     const { bucket, clock, leader, standby, sent, advanceTo } = await startNodes('1m', { hasCatalog: true });
     await advanceTo(2.3);
 
     bucket.objects.clear();
 
     await advanceTo(5);
-    expect(sent.toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+    expect(sent.slice(0, 2).toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+    expect(sent.slice(2)).toEqual(['standby: missing']);
     for (const { loop } of [leader, standby])
       expect(findProblems(loop.state, clock.now())).toMatchObject([{ topic: 'missing', level: 'failing' }]);
 
     await leader.loop.accept('memory', { what: 'missing', confirm: 'all' });
     await advanceTo(7);
-    expect(sent).toHaveLength(2);
+    expect(sent).toHaveLength(3);
   });
 
   it('is accepted on the standby that reports it, and causes no further alert', async () => {

@@ -92,7 +92,7 @@ describe("while the leader's daemon is stopped, a standby", () => {
       `16:15 ${node}`,
       `17:15 ${node}`,
     ]);
-    expect(sent).toEqual([`14:00 ${node} + stand_in`]);
+    expect(sent).toEqual([`14:00 ${node} + stand_in`, `14:30 ${node === 'b' ? 'c' : 'b'} + stand_in`]);
   });
 
   it('takes over from a stand-in that has stopped, too', async () => {
@@ -308,7 +308,7 @@ describe("while the leader's daemon is stopped, a standby", () => {
     await advanceTo('15:20');
     await (await start('c')).takeSnapshot();
     await advanceTo('15:40');
-    expect(sent.map((line) => line.slice(6))).toEqual(['b + stand_in', 'b + retention aws']);
+    expect(sent.map((line) => line.slice(6))).toEqual(['b + stand_in', 'b + retention aws', 'c + stand_in']);
 
     repair();
     await advanceTo('16:40');

@@ -101,6 +101,13 @@ export class Bucket {
     return (await this.files()).filter(isCatalog);
   }
 
+  /** Returns the files that the latest catalog lists. Rejects if a daemon has just deleted that catalog. */
+  async cataloguedFiles(): Promise<readonly string[]> {
+    const Key = `${PREFIX}/${(await this.catalogs()).at(-1)}`;
+    const { Body } = await this.#client.send(new GetObjectCommand({ Bucket: this.#name, Key }));
+    return JSON.parse(await Body!.transformToString()).files;
+  }
+
   /** Deletes a snapshot with its manifest. */
   async delete(name: string): Promise<void> {
     for (const file of [name, `manifests/${name}.json`])

@@ -123,6 +123,11 @@ describe('the alerts', () => {
       ['Problem prod-eu s3'],
     ],
     [
+      'only warn while an upload to an unreachable bucket is retried',
+      { a: { states: [exampleState({ jobs: { snapshot: exampleJob({ errors: { s3: { ...ACCESS_DENIED, code: 'storage_unavailable' } } }) }, destinations: [exampleDestination('s3', { due_at: ago(60_000) })] })] }, b: standby },
+      ['Problem prod-eu s3'],
+    ],
+    [
       'fire when the snapshot is overdue after failed uploads',
       {
         a: { states: [exampleState({ jobs: FAILED_UPLOAD_JOBS, destinations: [OVERDUE] })] },

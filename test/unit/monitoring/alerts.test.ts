@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import type { ClusterState, DestinationState } from '../../../src/core/cluster/state/cluster-state.ts';
-import { SnapshotError } from '../../../src/errors.ts';
+import { renderMetrics } from '../../../src/monitoring/metrics.ts';
+import { type ErrorCode, SnapshotError } from '../../../src/errors.ts';
 import { AlertFile } from '../../../src/monitoring/alerts/alert-file.ts';
 import { type Alert, type AlertMessage, renderAlertText } from '../../../src/monitoring/alerts/message.ts';
 import { logTarget, Notifier, type Ping, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
@@ -715,12 +716,78 @@ it.each<[string, Partial<ClusterState>]>([
 it('sends alerts right away if there is no next check, but not on a standby', async () => {
   const { notifier, sent, pings } = await createFixture();
   // The second argument says that this is the only check, as with --once.
-  await notifier.notify([{ ...S3_LOST_SNAPSHOT, role: 'standby' }], true);
+  const destinations = S3_LOST_SNAPSHOT.destinations.map((destination) => ({ ...destination, missing_since: ago(0) }));
+  await notifier.notify([{ ...S3_LOST_SNAPSHOT, role: 'standby', destinations }], true);
   expect([sent(), pings]).toEqual([[], []]);
   await notifier.notify([{ ...VAULT_IS_SEALED, destinations: [], jobs: { snapshot: exampleJob() } }], true);
   await notifier.notify([{ ...S3_FAILS, vault: { ...HEALTHY.vault, is_assumed: true } }], true);
   expect(sent()).toEqual(['+ vault', '+ s3 snapshots, - vault']);
   expect(pings).toHaveLength(1);
+});
+
+it('lets a standby wait for a grace period after it has found damage, even to an old snapshot', async () => {
+  const { notifier, clock, sent } = await createFixture();
+  const damaged = exampleSnapshot(9 * HOUR_MS, { state: 'damaged', why: 'too short' });
+  const checkAfter = async (ms: number, snapshots = [exampleSnapshot(0), damaged]) => {
+    clock.pass(ms);
+    const destinations = [exampleDestination('s3', { snapshots, listed_at: clock.now().toISOString() })];
+    await notifier.notify([exampleState({ role: 'standby', destinations })]);
+  };
+  await checkAfter(0, [exampleSnapshot(0)]);
+  for (const ms of [20_000, 29 * MINUTE_MS, 20_000]) await checkAfter(ms);
+  expect(sent()).toEqual([]);
+
+  for (const ms of [20_000, 20_000]) await checkAfter(ms);
+  expect(sent()).toEqual(['+ s3 damaged']);
+});
+
+describe('a failed snapshot that is not overdue yet', () => {
+  const failWith = (code: ErrorCode, isWholeRun = false): ClusterState => {
+    const failure = { code, message: 'failed', advice: 'wait', since: ago(0) };
+    const job = exampleJob({ failures: 1, ...(isWholeRun ? { failure } : { errors: { s3: failure } }) });
+    return { ...S3_IS_DUE, jobs: { snapshot: job } };
+  };
+
+  it.each([
+    ['storage_unavailable', false],
+    ['vault_error', true],
+  ] as const)('only needs attention after %s, and is sent after ten minutes', async (code, isWholeRun) => {
+    const { notifier, clock, messages, pings } = await createFixture();
+    const state = failWith(code, isWholeRun);
+    const checkTwice = async (ms: number) => {
+      clock.pass(ms);
+      for (const _ of [1, 2]) await notifier.notify([state]);
+    };
+    expect(summarizeCluster(state, NOW).level).toBe('attention');
+    expect(renderMetrics([state], NOW)).toContain('topic="snapshots",level="attention"} 1');
+
+    await checkTwice(9 * MINUTE_MS);
+    expect(messages).toEqual([]);
+    await checkTwice(MINUTE_MS);
+    expect(messages).toMatchObject([{ firing: [{ level: 'attention', code }] }]);
+    expect(pings).toEqual([]);
+  });
+
+  it.each([
+    ['vault_login_failed', true],
+    ['spool_failed', true],
+    ['storage_login_failed', false],
+    ['storage_denied', false],
+    ['storage_no_space', false],
+    ['storage_failed', false],
+  ] as const)('is failing at once after %s', async (code, isWholeRun) => {
+    const { notifier, messages, pings } = await createFixture();
+    for (const _ of [1, 2]) await notifier.notify([failWith(code, isWholeRun)]);
+    expect(messages).toMatchObject([{ firing: [{ level: 'failing', code }] }]);
+    expect(pings).toMatchObject([{ problems: expect.stringContaining('failed') }]);
+  });
+
+  it('is failing at once with --once, which does not retry', async () => {
+    const { notifier, messages, pings } = await createFixture();
+    await notifier.notify([failWith('storage_unavailable')], true);
+    expect(messages).toMatchObject([{ firing: [{ level: 'failing' }] }]);
+    expect(pings).toMatchObject([{ problems: expect.stringContaining('failed') }]);
+  });
 });
 
 it('does not repeat alerts after a restart', async () => {

@@ -62,12 +62,18 @@ describe('the metrics', () => {
     ]);
   });
 
-  it("show a standby's own problems, but not those that the leader reports", () => {
+  it("show a standby's own problems at once, and those that the leader reports after a grace period", () => {
     const vault = { ...exampleState().vault, token_failure: ACCESS_DENIED };
-    const destinations = [exampleDestination('s3', { missing: [exampleSnapshot(0).name] })];
-    const samples = samplesIn(renderMetrics([exampleState({ role: 'standby', vault, destinations })], NOW));
-    expect(samples.filter((sample) => sample.startsWith('problem'))).toEqual([
-      'problem{cluster="prod-eu",destination="",topic="token",level="attention"} 1',
+    const problemsAfter = (minutes: number) => {
+      const loss = { missing: [exampleSnapshot(0).name], missing_since: ago(minutes * 60_000) };
+      const state = exampleState({ role: 'standby', vault, destinations: [exampleDestination('s3', loss)] });
+      return samplesIn(renderMetrics([state], NOW)).filter((sample) => sample.startsWith('problem'));
+    };
+    const token = 'problem{cluster="prod-eu",destination="",topic="token",level="attention"} 1';
+    expect(problemsAfter(29)).toEqual([token]);
+    expect(problemsAfter(30)).toEqual([
+      'problem{cluster="prod-eu",destination="s3",topic="missing",level="failing"} 1',
+      token,
     ]);
   });
 

@@ -17,7 +17,8 @@ import {
 import { type ErrorCode, SnapshotError } from '../../../src/errors.ts';
 import { describeKit } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems, summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
-import { isReporter, reportsForCluster } from '../../../src/monitoring/problems/reporter.ts';
+import { seemsLeaderDaemonStopped } from '../../../src/core/cluster/deadline.ts';
+import { isReporter, reportsForCluster, visibleDestinations } from '../../../src/monitoring/problems/reporter.ts';
 import { destinationRows } from '../../../src/monitoring/status.ts';
 import {
   ACCESS_DENIED,
@@ -769,46 +770,6 @@ describe('alerts from several nodes', () => {
     ['come from the watcher', { role: 'watcher' }, true],
     ['do not come from a standby', { role: 'standby' }, false],
     [
-      'do not come from a standby right after the destination was unreachable',
-      {
-        role: 'standby',
-        destinations: [overdueBy('b', { ...longOverdue, reachable_since: ago(14 * MINUTE_MS) })],
-      },
-      false,
-    ],
-    [
-      'do not come from a standby if another destination is up to date',
-      { role: 'standby', destinations: [overdueBy('b', longOverdue), exampleDestination('gcs')] },
-      false,
-    ],
-    [
-      'do not come from a standby about its local directory or an unreadable destination',
-      {
-        role: 'standby',
-        destinations: [
-          overdueBy('vault-1', { ...longOverdue, snapshots: OVERDUE.snapshots, is_per_node: true }),
-          overdueBy('b', { ...longOverdue, failure: ACCESS_DENIED }),
-        ],
-      },
-      false,
-    ],
-    [
-      'do not come from a standby whose last check was too early',
-      { role: 'standby', destinations: [overdueBy('b', { ...longOverdue, listed_at: ago(1.4 * HOUR_MS) })] },
-      false,
-    ],
-    [
-      'come from a standby after the deadline, even if no snapshot is due at a daily destination',
-      {
-        role: 'standby',
-        destinations: [
-          overdueBy('b', longOverdue),
-          exampleDestination('daily', { snapshots: [exampleSnapshot(9 * HOUR_MS)] }),
-        ],
-      },
-      true,
-    ],
-    [
       'do not come from a sealed former leader while no snapshot is overdue',
       { ...sealedNode, destinations: [exampleDestination('s3')] },
       false,
@@ -837,14 +798,60 @@ describe('alerts from several nodes', () => {
     expect(reportsForCluster(exampleState(changes), NOW)).toBe(expected);
   });
 
-  it('come from a standby if only its own disk shows a mass deletion', () => {
+  it.each<[string, Partial<ClusterState>, boolean]>([
+    [
+      'after the deadline, even if no snapshot is due at a daily destination',
+      { role: 'standby', destinations: [overdueBy('b', longOverdue), exampleDestination('daily', { snapshots: [exampleSnapshot(9 * HOUR_MS)] })] },
+      true,
+    ],
+    [
+      'not right after the destination was unreachable',
+      {
+        role: 'standby',
+        destinations: [overdueBy('b', { ...longOverdue, reachable_since: ago(14 * MINUTE_MS) })],
+      },
+      false,
+    ],
+    [
+      'not if another destination is up to date',
+      { role: 'standby', destinations: [overdueBy('b', longOverdue), exampleDestination('gcs')] },
+      false,
+    ],
+    [
+      'not because of its local directory or an unreadable destination',
+      {
+        role: 'standby',
+        destinations: [
+          overdueBy('vault-1', { ...longOverdue, snapshots: OVERDUE.snapshots, is_per_node: true }),
+          overdueBy('b', { ...longOverdue, failure: ACCESS_DENIED }),
+        ],
+      },
+      false,
+    ],
+    [
+      'not if its last check was too early',
+      { role: 'standby', destinations: [overdueBy('b', { ...longOverdue, listed_at: ago(1.4 * HOUR_MS) })] },
+      false,
+    ],
+  ])("let a standby conclude that the leader's daemon has stopped: %s", (_, changes, expected) => {
+    const state = exampleState(changes);
+    expect(seemsLeaderDaemonStopped(state, visibleDestinations(state))).toBe(expected);
+  });
+
+  it('come from a standby after the deadline, even if no snapshot is due at a daily destination', () => {
+    const daily = exampleDestination('daily', { snapshots: [exampleSnapshot(9 * HOUR_MS)] });
+    const state = exampleState({ role: 'standby', destinations: [overdueBy('b', longOverdue), daily] });
+    expect(isReporter(state, findProblems(state, NOW)[0]!, NOW)).toBe(true);
+  });
+
+  it('come from a standby at once if only its own disk shows a mass deletion', () => {
     const disk = exampleDestination('local', {
       is_per_node: true,
       catalog: exampleCatalog({ losses: lossesOf(HOUR_MS, 'secret/') }),
     });
     const isReported = (...destinations: readonly DestinationState[]) => {
       const state = exampleState({ role: 'standby', destinations });
-      return isReporter(state, findProblems(state, NOW)[0]!, NOW);
+      return isReporter(state, findProblems(state, NOW)[0]!, NOW, ago(0));
     };
     expect(isReported(disk, exampleDestination('gcs'))).toBe(true);
     expect(isReported(disk, exampleDestination('gcs', { catalog: disk.catalog }))).toBe(false);

@@ -21,6 +21,8 @@ interface Alert {
   readonly message: string;
   readonly code: string;
   readonly firedMs: number;
+  /** When the host first sent it. */
+  readonly openedMs: number;
   /** When it was new, or the last reminder was sent. */
   readonly remindedMs: number;
   /** Whether it was sent with the level `failing` since `remindedMs`. */
@@ -116,6 +118,7 @@ export class Alerts {
       message,
       code,
       firedMs: nowMs,
+      openedMs: previous?.openedMs ?? nowMs,
       remindedMs,
       wasFailing,
       lastMs: nowMs,
@@ -306,12 +309,18 @@ export class Alerts {
 
   /**
    * Returns whether a standby should have left this alert to the leader. With a canary, it knows that the
-   * leader's daemon works, until the deadline.
+   * leader's daemon works, until the deadline. It can repeat any other alert after a grace period.
    */
   #isLeadersAlert(host: SimulatedHost, { topic, destination }: Alert): boolean {
     const { leaderHost, shape } = this.#cluster;
     if (this.#isPastDeadline(host, topic === 'snapshots' ? [destination] : leaderHost.destinations))
       return false;
+    const graceMs = Math.min(HOUR_MS, (host.settings.everyHours * HOUR_MS) / 2);
+    const key = `${topic} ${destination}`.trim();
+    const hasLasted = [...this.#open.values()].some(
+      (open) => Date.now() - (open.get(key)?.openedMs ?? Date.now()) >= graceMs - DELAY_MS,
+    );
+    if (topic !== 'snapshots' && (hasLasted || this.#openOf(host).has(key))) return false;
     const isAtBucket = host.settings.buckets.some(
       ({ name }) =>
         this.#cluster.faultOf(`${topic} ${name}`) && catalogIn(host.objectsAt(name))?.losses.length,
@@ -319,8 +328,9 @@ export class Alerts {
     const isAboutOwnDisk =
       topic === 'mass_deletion' ? !isAtBucket : destination === 'disk' && topic !== 'snapshots';
     const isOwnProblem = host.isWatcher || isAboutOwnDisk || NODE_TOPICS.includes(topic);
-    const knowsLeader =
-      shape.hasCanary && host.hasRunUndisturbed(HOUR_MS) && leaderHost.hasRunUndisturbed(HOUR_MS);
+    // A leader that has just started might not know of a loss, which the standby then reports a grace period later.
+    const calmMs = topic === 'snapshots' ? HOUR_MS : HOUR_MS + graceMs;
+    const knowsLeader = shape.hasCanary && host.hasRunUndisturbed(HOUR_MS) && leaderHost.hasRunUndisturbed(calmMs);
     // A stand-in reports for the cluster until the leader's daemon has stored a snapshot again.
     return (
       knowsLeader && host !== leaderHost && !isOwnProblem && !this.#standIns.mightBeActive(DELAY_MS, host)

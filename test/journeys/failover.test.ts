@@ -63,7 +63,9 @@ it('continues on the new leader after the old one is killed, and alerts if snaps
   await hosts.get(leader)!.configure({ retain: 1000 });
   const lost = (await bucket.snapshots()).at(-2)!;
   // If two nodes store snapshots at once, a snapshot is only sure to be missed once a catalog lists it.
-  await until('the catalog to list the snapshot', async () => (await bucket.cataloguedFiles()).includes(lost));
+  await until('the catalog to list the snapshot', async () =>
+    (await bucket.cataloguedFiles()).includes(lost),
+  );
   await bucket.delete(lost);
   daemons.set(leader, hosts.get(leader)!.spawnDaemon());
   await untilAlert(leader, 'missing');

@@ -121,15 +121,15 @@ it.each([
   { minutes: 3, destinations: ['hourly', 'disk'], hasCanary: false },
   { minutes: 8, destinations: ['hourly'], hasCanary: true },
   { minutes: 8, destinations: ['hourly', 'disk'], hasCanary: false },
-] as const)(
-  'stays quiet if the bucket is away for $minutes minutes at the scheduled time, with $destinations',
-  async ({ minutes, ...setup }) => {
-    await expectQuiet({ ...setup, hasRealPace: true }, async (cluster) => {
-      await passTime(NEXT_SNAPSHOT_MS - 5_000);
-      cluster.break('hourly', 'down', minutes * MINUTE_MS);
-    });
-  },
-);
+] as const)('stays quiet if the bucket is away for $minutes minutes at the scheduled time, with $destinations', async ({
+  minutes,
+  ...setup
+}) => {
+  await expectQuiet({ ...setup, hasRealPace: true }, async (cluster) => {
+    await passTime(NEXT_SNAPSHOT_MS - 5_000);
+    cluster.break('hourly', 'down', minutes * MINUTE_MS);
+  });
+});
 
 /** Plays the script, and two more hours. */
 async function expectQuiet(

@@ -124,7 +124,19 @@ describe('the alerts', () => {
     ],
     [
       'only warn while an upload to an unreachable bucket is retried',
-      { a: { states: [exampleState({ jobs: { snapshot: exampleJob({ errors: { s3: { ...ACCESS_DENIED, code: 'storage_unavailable' } } }) }, destinations: [exampleDestination('s3', { due_at: ago(60_000) })] })] }, b: standby },
+      {
+        a: {
+          states: [
+            exampleState({
+              jobs: {
+                snapshot: exampleJob({ errors: { s3: { ...ACCESS_DENIED, code: 'storage_unavailable' } } }),
+              },
+              destinations: [exampleDestination('s3', { due_at: ago(60_000) })],
+            }),
+          ],
+        },
+        b: standby,
+      },
       ['Problem prod-eu s3'],
     ],
     [

@@ -6,11 +6,11 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
 import type { ClusterState, DestinationState } from '../../../src/core/cluster/state/cluster-state.ts';
-import { renderMetrics } from '../../../src/monitoring/metrics.ts';
 import { type ErrorCode, SnapshotError } from '../../../src/errors.ts';
 import { AlertFile } from '../../../src/monitoring/alerts/alert-file.ts';
 import { type Alert, type AlertMessage, renderAlertText } from '../../../src/monitoring/alerts/message.ts';
 import { logTarget, Notifier, type Ping, type Receivers } from '../../../src/monitoring/alerts/notifier.ts';
+import { renderMetrics } from '../../../src/monitoring/metrics.ts';
 import { summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
 import { FakeClock } from '../../support/fakes/fake-clock.ts';
 import { ownedDirectory } from '../../support/fakes/owned-directory.ts';
@@ -716,7 +716,10 @@ it.each<[string, Partial<ClusterState>]>([
 it('sends alerts right away if there is no next check, but not on a standby', async () => {
   const { notifier, sent, pings } = await createFixture();
   // The second argument says that this is the only check, as with --once.
-  const destinations = S3_LOST_SNAPSHOT.destinations.map((destination) => ({ ...destination, missing_since: ago(0) }));
+  const destinations = S3_LOST_SNAPSHOT.destinations.map((destination) => ({
+    ...destination,
+    missing_since: ago(0),
+  }));
   await notifier.notify([{ ...S3_LOST_SNAPSHOT, role: 'standby', destinations }], true);
   expect([sent(), pings]).toEqual([[], []]);
   await notifier.notify([{ ...VAULT_IS_SEALED, destinations: [], jobs: { snapshot: exampleJob() } }], true);

@@ -4,6 +4,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { HOUR_MS, MINUTE_MS } from '../../../src/base/units.ts';
+import { seemsLeaderDaemonStopped } from '../../../src/core/cluster/deadline.ts';
 import type {
   ClusterState,
   DestinationState,
@@ -17,8 +18,11 @@ import {
 import { type ErrorCode, SnapshotError } from '../../../src/errors.ts';
 import { describeKit } from '../../../src/monitoring/problems/notes.ts';
 import { findProblems, summarizeCluster } from '../../../src/monitoring/problems/problems.ts';
-import { seemsLeaderDaemonStopped } from '../../../src/core/cluster/deadline.ts';
-import { isReporter, reportsForCluster, visibleDestinations } from '../../../src/monitoring/problems/reporter.ts';
+import {
+  isReporter,
+  reportsForCluster,
+  visibleDestinations,
+} from '../../../src/monitoring/problems/reporter.ts';
 import { destinationRows } from '../../../src/monitoring/status.ts';
 import {
   ACCESS_DENIED,
@@ -801,7 +805,13 @@ describe('alerts from several nodes', () => {
   it.each<[string, Partial<ClusterState>, boolean]>([
     [
       'after the deadline, even if no snapshot is due at a daily destination',
-      { role: 'standby', destinations: [overdueBy('b', longOverdue), exampleDestination('daily', { snapshots: [exampleSnapshot(9 * HOUR_MS)] })] },
+      {
+        role: 'standby',
+        destinations: [
+          overdueBy('b', longOverdue),
+          exampleDestination('daily', { snapshots: [exampleSnapshot(9 * HOUR_MS)] }),
+        ],
+      },
       true,
     ],
     [

@@ -330,7 +330,8 @@ export class Alerts {
     const isOwnProblem = host.isWatcher || isAboutOwnDisk || NODE_TOPICS.includes(topic);
     // A leader that has just started might not know of a loss, which the standby then reports a grace period later.
     const calmMs = topic === 'snapshots' ? HOUR_MS : HOUR_MS + graceMs;
-    const knowsLeader = shape.hasCanary && host.hasRunUndisturbed(HOUR_MS) && leaderHost.hasRunUndisturbed(calmMs);
+    const knowsLeader =
+      shape.hasCanary && host.hasRunUndisturbed(HOUR_MS) && leaderHost.hasRunUndisturbed(calmMs);
     // A stand-in reports for the cluster until the leader's daemon has stored a snapshot again.
     return (
       knowsLeader && host !== leaderHost && !isOwnProblem && !this.#standIns.mightBeActive(DELAY_MS, host)

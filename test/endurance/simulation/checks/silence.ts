@@ -162,7 +162,8 @@ function* demandRepeatedTriggers(played: PlayedCase): Generator<Demand> {
       let limitMs = closedMs + REOPEN_WITHIN_MS;
       // If the sender can no longer repeat it, the other nodes have as long as for a first alert.
       if (isMute(played, hostIndex, limitMs)) limitMs = Math.max(limitMs, gap.overdueMs + HOUR_MS);
-      if (limitMs >= gap.toMs || mayBeSilent(played, gap, limitMs) || hasMuteStandIn(played, gap, limitMs)) continue;
+      if (limitMs >= gap.toMs || mayBeSilent(played, gap, limitMs) || hasMuteStandIn(played, gap, limitMs))
+        continue;
       const text = `another trigger about ${gap.destination} by ${clockTimeAt(limitMs)}`;
       yield { text, isMet: hasFired(events, closedMs, limitMs) };
     }

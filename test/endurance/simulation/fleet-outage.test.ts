@@ -1,4 +1,4 @@
-// One real daemon backs up 300 clusters every hour, and their bucket is down for 15 minutes. Time, Vault and the
+// One real daemon backs up 300 clusters every hour, and their bucket is down for 20 minutes. Time, Vault and the
 // bucket are simulated. To read the messages and the output of `status`, set `SIM_LOG=1`.
 
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
@@ -24,7 +24,7 @@ import { overSocket, passTime, START_MS, startTime } from './model/time.ts';
 const NAMES = Array.from({ length: 300 }, (_, index) => `team-${String(index + 1).padStart(3, '0')}`);
 /** By this time, the clusters that have started together list the bucket at different times. */
 const OUTAGE_START_MS = START_MS + 30 * MINUTE_MS;
-const OUTAGE_END_MS = OUTAGE_START_MS + 15 * MINUTE_MS;
+const OUTAGE_END_MS = OUTAGE_START_MS + 20 * MINUTE_MS;
 
 interface Group {
   readonly kind: string;
@@ -76,7 +76,7 @@ it('tells the outage of a bucket with 300 clusters in a few messages, and in tim
 
   for (const screen of [healthyStatus, outageStatus])
     expect(screen.split('\n').length).toBeLessThanOrEqual(24);
-  expect(outageStatus.match(/^FAIL/gm)).toHaveLength(1);
+  expect(outageStatus.match(/^(FAIL|WARN)/gm)).toEqual(['WARN']);
 });
 
 function idsOf(groups: readonly Group[]): string[] {

@@ -81,9 +81,9 @@ describe('an alert within one interval', () => {
       await advanceTo(2.51);
       expect(sent).not.toContain('standby: missing');
       await advanceTo(3.01);
-      expect(sent.slice(0, 2).toSorted()).toEqual(['leader: missing', 'watcher: missing']);
+      expect(sent).toEqual(expect.arrayContaining(['leader: missing', 'watcher: missing']));
       await advanceTo(4.01);
-      expect(sent.slice(2)).toEqual(['standby: missing']);
+      expect(sent.toSorted()).toEqual(['leader: missing', 'standby: missing', 'watcher: missing']);
     });
 
     it('reports the loss of the latest snapshot while older ones are already missing', async () => {

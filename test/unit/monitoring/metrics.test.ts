@@ -6,6 +6,7 @@ import { linkTo } from '../../../src/base/version.ts';
 import { METRICS, renderMetrics } from '../../../src/monitoring/metrics.ts';
 import {
   ACCESS_DENIED,
+  ago,
   exampleDestination,
   exampleJob,
   exampleSnapshot,

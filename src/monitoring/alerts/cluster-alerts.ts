@@ -25,7 +25,7 @@ import {
   isNodeProblem,
   isOnlyOwnVaultDown,
   isReporter,
-  witnessedDestinations,
+  sharedDestinationsOf,
 } from '../problems/reporter.ts';
 import { rulesOfTopic } from '../problems/topics.ts';
 import type { Alert } from './message.ts';
@@ -42,7 +42,7 @@ export interface ClusterAlerts {
    * The alerts about stored files that no listing has confirmed since the previous check. An operator might have
    * ended them on another node meanwhile.
    */
-  readonly outdated: readonly Alert[];
+  readonly awaitingListing: readonly Alert[];
   readonly sightings: Sightings;
 }
 
@@ -50,7 +50,7 @@ export interface ClusterAlerts {
 export interface Sightings {
   readonly checkedAt: Time;
   /** For the local key of each problem, this has when the process first saw it, and the listings that show it. */
-  readonly byKey: ReadonlyMap<string, { readonly foundAt: Time; readonly listings: string }>;
+  readonly byKey: ReadonlyMap<string, { readonly foundAt: Time; readonly listingTimes: string }>;
 }
 
 /**
@@ -72,24 +72,22 @@ export function findAlerts(
   });
 
   const toSend: Alert[] = [];
-  const outdated: Alert[] = [];
-  const byKey = new Map<string, { foundAt: Time; listings: string }>();
+  const awaitingListing: Alert[] = [];
+  const byKey = new Map<string, { foundAt: Time; listingTimes: string }>();
   for (const alert of all) {
     const before = previous?.byKey.get(localKeyOf(alert));
     // Some problems are dated much earlier than they appear, such as the damage to an old snapshot.
     const foundAt = before?.foundAt ?? notBefore(alert.since, previous?.checkedAt);
-    const listings = witnessedDestinations(state, alert)
-      .map(({ listed_at }) => listed_at)
-      .join();
-    byKey.set(localKeyOf(alert), { foundAt, listings });
+    const listingTimes = listingTimesOf(alert, state);
+    byKey.set(localKeyOf(alert), { foundAt, listingTimes });
 
     // The topic `notify` means that alerts cannot be delivered. An alert about that problem would not arrive
     // either.
     if (alert.topic === 'notify' || !isReporter(state, alert, now, foundAt)) continue;
     if (isLastCheck || hasLastedLongEnough(alert, state, now)) toSend.push(alert);
-    if (isAboutSharedFiles(alert, state) && listings === before?.listings) outdated.push(alert);
+    if (listingTimes && listingTimes === before?.listingTimes) awaitingListing.push(alert);
   }
-  return { state, all, toSend, outdated, sightings: { checkedAt: now.toISOString(), byKey } };
+  return { state, all, toSend, awaitingListing, sightings: { checkedAt: now.toISOString(), byKey } };
 }
 
 const MAX_NEW_STANDBY_WAIT_MS = 5 * MINUTE_MS;
@@ -105,9 +103,13 @@ function hasLastedLongEnough({ topic, level, since }: Problem, state: ClusterSta
   return level === 'failing' || now.getTime() - Date.parse(since) >= rulesOfTopic(topic).delayMs;
 }
 
-function isAboutSharedFiles(problem: Problem, state: ClusterState): boolean {
+/** Returns when the shared destinations were listed. The result is empty unless the problem is about their files. */
+function listingTimesOf(problem: Problem, state: ClusterState): string {
   const { resolvedBy } = rulesOfTopic(problem.topic);
-  return (resolvedBy === 'listing' || resolvedBy === 'manifests') && !isNodeProblem(state, problem);
+  if (resolvedBy !== 'listing' && resolvedBy !== 'manifests') return '';
+  return sharedDestinationsOf(state, problem)
+    .map(({ listed_at }) => listed_at)
+    .join();
 }
 
 /**

@@ -4,6 +4,7 @@
 import { guideLink } from '../../base/guide.ts';
 import { toShellWord } from '../../base/text/shell-word.ts';
 import type { Acceptable } from '../../core/catalog/accept.ts';
+import { isStandingIn } from '../../core/cluster/stand-in.ts';
 import type { ClusterState, DestinationState } from '../../core/cluster/state/cluster-state.ts';
 import { takenAt } from '../../core/snapshot/name.ts';
 import type { StoredSnapshot } from '../../core/snapshot/stored-snapshot.ts';
@@ -155,7 +156,8 @@ export function acceptCommand(
   const { node, destinations } = state;
   // Every destination records a mass deletion sooner or later. Only the leader can accept it on its own disk.
   const isMassDeletion = what === 'mass-deletion';
-  if (isMassDeletion && state.role === 'standby' && destinations.some(isLocal) && !affected.some(isLocal))
+  const reliesOnLeader = state.role === 'standby' && !isStandingIn(state);
+  if (isMassDeletion && reliesOnLeader && destinations.some(isLocal) && !affected.some(isLocal))
     return advise`${cli('accept mass-deletion')} on the leader`;
   const needsFlag = !isMassDeletion && affected.length === 1 && destinations.length > 1;
   const destination = needsFlag ? ` --destination ${toShellWord(affected[0]!.name)}` : '';

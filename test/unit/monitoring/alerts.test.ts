@@ -744,6 +744,20 @@ it('lets a standby wait for a grace period after it has found damage, even to an
   expect(sent()).toEqual(['+ s3 damaged']);
 });
 
+it("lets a standby tell the heartbeat service that the leader's daemon has stopped", async () => {
+  const { notifier, pings } = await createFixture();
+  const destinations = [
+    exampleDestination('s3', {
+      due_at: ago(3 * HOUR_MS),
+      overdue_at: ago(2 * HOUR_MS),
+      snapshots: [exampleSnapshot(4 * HOUR_MS)],
+    }),
+  ];
+  for (const _ of [1, 2])
+    await notifier.notify([{ ...STANDBY, destinations, jobs: { snapshot: exampleJob() } }]);
+  expect(pings).toMatchObject([{ problems: expect.stringContaining('snapshot') }]);
+});
+
 describe('a failed snapshot that is not overdue yet', () => {
   const failWith = (code: ErrorCode, isWholeRun = false): ClusterState => {
     const failure = { code, message: 'failed', advice: 'wait', since: ago(0) };
@@ -1125,6 +1139,15 @@ describe('a target with incidents', () => {
     await checkFor(9, S3_FAILS);
     expect(openIncidents.size).toBe(0);
     await checkFor(1, S3_FAILS);
+    expect(openIncidents.size).toBe(1);
+  });
+
+  it('gets an alert about stored files after a failed attempt, without waiting for a listing', async () => {
+    const { openIncidents, network, checkFor } = await createPager(1);
+    network.isDown = true;
+    await checkFor(1, S3_LOST_SNAPSHOT);
+    network.isDown = false;
+    await checkFor(3, S3_LOST_SNAPSHOT);
     expect(openIncidents.size).toBe(1);
   });
 

@@ -854,6 +854,28 @@ describe('alerts from several nodes', () => {
     expect(isReporter(state, findProblems(state, NOW)[0]!, NOW)).toBe(true);
   });
 
+  it.each<[string, readonly DestinationState[]]>([
+    ['a job that it no longer runs', [overdueBy('b', { protection_failure: ACCESS_DENIED })]],
+    [
+      'a failed drill that only its own disk records',
+      [
+        exampleDestination('local', {
+          is_per_node: true,
+          last_drill: {
+            ...SUCCESSFUL_DRILL,
+            at: ago(HOUR_MS),
+            error: { code: 'vault_sealed', message: 'no key' },
+          },
+        }),
+        exampleDestination('s3', { last_drill: SUCCESSFUL_DRILL }),
+      ],
+    ],
+  ])('do not come from another node because of %s', (_, destinations) => {
+    const state = exampleState({ ...assumedLeader, destinations });
+    const problem = findProblems(state, NOW).find(({ topic }) => topic === 'protection' || topic === 'drill');
+    expect(isReporter({ ...state, role: 'standby' }, problem!, NOW, ago(2 * HOUR_MS))).toBe(false);
+  });
+
   it('come from a standby at once if only its own disk shows a mass deletion', () => {
     const disk = exampleDestination('local', {
       is_per_node: true,

@@ -111,7 +111,7 @@ describe.each(FIRST_SETUPS)('with the configuration from $name', (setup) => {
     });
 
     const firing = deliveries.filter(({ receiver, status }) => receiver === 'chat' && status !== 'resolved');
-    expect(firing).toMatchObject([{ hostIndex: 2, fix: expect.stringMatching(/^join it to your cluster/) }]);
+    expect(firing).toMatchObject([{ hostIndex: 2, text: expect.stringContaining('not initialized') }]);
     expect(findOpenAlerts(deliveries, endMs)).toEqual([]);
   });
 });

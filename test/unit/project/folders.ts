@@ -79,7 +79,7 @@ const INTERFACES = [
   'configuration/(load|local-secrets|keys/(formats|keys|retention|key-definition))',
   'core/catalog/.+',
   'recovery/(barrier/secret-reader|recovery-api)',
-  'core/cluster/due',
+  'core/cluster/(deadline|due)',
   'monitoring/(problems/(notes|problems|reporter)|metrics|page/page|status)',
 ].map((path) => new RegExp(`^src/${path}\\.ts$`));
 

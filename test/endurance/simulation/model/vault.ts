@@ -1,15 +1,11 @@
 import { pause } from '../../../../src/base/time/clock.ts';
 import { MINUTE_MS } from '../../../../src/base/units.ts';
-import { getSealStatus } from '../../../../src/core/vault/cluster-facts.ts';
-import type { Server } from '../../../../src/core/vault/http/server.ts';
 import type { Vault } from '../../../../src/core/vault/vault.ts';
 import { SnapshotError, throwIfAborted } from '../../../../src/errors.ts';
 import { EXAMPLE_FACTS, LEADER, LEADER_ADDRESS, STANDBY } from '../../../support/fakes/fake-vault.ts';
 import { CLUSTER_ID } from '../../../support/fixtures/cluster-fixture.ts';
 import type { SimulatedHost } from './host.ts';
 import type { SimulatedCluster } from './simulated-cluster.ts';
-
-const UNINITIALIZED_SERVER = { run: async () => ({ initialized: false }) } as unknown as Server;
 
 /** Returns the simulated Vault node on a host. Its clock is always right, unlike the daemon's. */
 export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
@@ -19,7 +15,8 @@ export function vaultOn(host: SimulatedHost, cluster: SimulatedCluster): Vault {
     throwIfAborted(signal);
     const fault = cluster.faultOf(`vault${nodeIndex}`);
     if (fault === 'sealed') throw new SnapshotError('vault_sealed', 'sealed', { subject: 'vault' });
-    if (fault === 'not joined') await getSealStatus(UNINITIALIZED_SERVER, signal);
+    if (fault === 'not joined')
+      throw new SnapshotError('vault_sealed', 'not initialized', { subject: 'vault' });
     if (fault !== 'silent') return;
     await pause(MINUTE_MS, signal);
     throw new SnapshotError('vault_unreachable', 'does not respond', { subject: 'vault' });

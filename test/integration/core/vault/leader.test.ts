@@ -156,6 +156,15 @@ describe('leadership', () => {
       expect((await expectSnapshotError(request)).code).toBe(code);
   });
 
+  it('says to join a new node to the cluster, before it mentions a new cluster', async () => {
+    const { client } = await createVaultClientFixture({
+      ...SEALED,
+      'sys/seal-status': ok({ ...SEAL_STATUS, initialized: false, sealed: true }),
+    });
+    const { advice } = await expectSnapshotError(client.status(NEVER_ABORTED));
+    expect(String(advice)).toMatch(/^join it to your cluster/);
+  });
+
   it('stops when the signal aborts, even if DNS is unreachable', async () => {
     const { server } = await createVaultClientFixture();
     const stop = new AbortController();

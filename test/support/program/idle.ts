@@ -6,8 +6,8 @@ import type { JobState } from '../../../src/core/cluster/state/cluster-state.ts'
 import type { ShiftedClock } from '../fakes/shifted-clock.ts';
 import type { Status } from '../fixtures/example-states.ts';
 
-/** A process has loops for its alerts, its state directory and Kubernetes volumes. */
-const LOOPS_PER_PROCESS = 3;
+/** A process has loops for its alerts, its state directory, its access to its files, and Kubernetes volumes. */
+const LOOPS_PER_PROCESS = 4;
 /** Each cluster has a loop for its jobs. In a daemon, another loop renews its token. */
 const LOOPS_PER_CLUSTER = { daemon: 2, watcher: 1 };
 

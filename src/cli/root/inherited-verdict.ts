@@ -12,7 +12,7 @@ import { RichText, textPartsOf } from '../../errors.ts';
 interface Verdict {
   /** The first file of the command's configuration that root does not trust. */
   readonly distrust?: Distrust | undefined;
-  /** The result of `inspectHost`. Only `check` has any. */
+  /** The problems that `inspectHost` has found. The list is empty unless the command is `check`. */
   readonly notes: readonly Note[];
 }
 

@@ -49,7 +49,7 @@ export interface ClusterAlerts {
 /** What a check passes on to the next one. */
 export interface Sightings {
   readonly checkedAt: Time;
-  /** For the local key of each problem, this has when the process first saw it, and the listings that show it. */
+  /** When this process first saw each problem, and when its destinations were listed. The key is `localKeyOf`. */
   readonly byKey: ReadonlyMap<string, { readonly foundAt: Time; readonly listingTimes: string }>;
 }
 

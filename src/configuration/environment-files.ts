@@ -69,14 +69,14 @@ export function reportUnusedVariables(
       const cloud = kinds.find((kind) => kind.cloud?.variables.test(name))?.cloud;
       const isSameInProcess = diagnostics.env[name] === value;
       if (!cloud || isUsed(name) || isSameInProcess) continue;
-      const { ownVariables, credentialsKeys } = cloud;
+      const { ownVariables, credentialsKey } = cloud;
       const inCloud = destinations.filter(({ kind }) => kind.cloud === cloud);
       if (inCloud.some(({ settings }) => ownVariables?.areUsed(settings))) continue;
 
       const exception = ownVariables ? '' : ' unless the configuration refers to it';
       const message = `${path}: ${name}: has no effect here${exception}`;
       const fix = ownVariables?.fix ?? `remove it, or refer to it in a destination with {"env": "${name}"}`;
-      const mightBeNeeded = inCloud.some(({ settings }) => !credentialsKeys.some((key) => settings[key]));
+      const mightBeNeeded = inCloud.some(({ settings }) => !settings[credentialsKey]);
       if (mightBeNeeded) warnIgnored(diagnostics, message, fix);
       else if (!values.drill.seal_file) diagnostics.warnings.push({ message, fix });
     }

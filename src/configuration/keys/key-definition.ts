@@ -137,8 +137,8 @@ export interface DestinationKind<Keys extends KeyDefinitions = KeyDefinitions> {
   readonly agentKeys?: AgentKeys;
   /** Only a destination in a cloud has this. Without credentials of its own, it uses this host's identity. */
   readonly cloud?: {
-    /** Each of these keys gives the destination its own credentials. */
-    readonly credentialsKeys: readonly string[];
+    /** The key that gives the destination its own credentials. */
+    readonly credentialsKey: string;
     /** The SDK only reads these variables from the environment of the process, not from `snapshot.env`. */
     readonly variables: RegExp;
     /** This is set if the destination's keys read those variables, so that they need no reference. */

@@ -57,7 +57,7 @@ export const azure: DriverDefinition<typeof AZURE_KEYS> = {
   prefix: ({ prefix }) => prefix,
   findConflicts: findAzureConflicts,
   cloud: {
-    credentialsKeys: ['account_key', 'client_secret'],
+    credentialsKey: 'account_key',
     variables: /^AZURE_(CLIENT|TENANT)/,
     ownVariables: {
       areUsed: usesClientSecret,

@@ -101,7 +101,8 @@ export async function createClientSecretCredential(
   if (!client_id) throw misconfigured('client_id', 'is required for a client secret');
   if (!/^[a-z\d.-]+$/i.test(tenant_id))
     throw misconfigured('tenant_id', 'must be the ID or the domain of a tenant');
-  if (!authorityHost.startsWith('https:')) throw misconfigured('authority_host', 'must begin with https://');
+  if (URL.parse(authorityHost)?.protocol !== 'https:')
+    throw misconfigured('authority_host', 'must begin with https://');
 
   const { ClientSecretCredential } = await import('@azure/identity');
   const agent = await createSdkAgent(new URL(authorityHost), deps);

@@ -117,7 +117,8 @@ export const AZURE_KEYS = {
     { env: 'AZURE_CLIENT_ID' },
   ),
   tenant_id: defineKey('text', 'Tenant for `client_secret`.', { env: 'AZURE_TENANT_ID' }),
-  authority_host: defineKey('url', 'URL of Microsoft Entra for `client_secret`, for other Azure clouds.', {
+  // The login validates this URL, because the variable might be meant for another program.
+  authority_host: defineKey('text', 'URL of Microsoft Entra for `client_secret`, for other Azure clouds.', {
     default: DEFAULT_AUTHORITY_HOST,
     env: 'AZURE_AUTHORITY_HOST',
   }),

@@ -30,7 +30,7 @@ export const gcs: DriverDefinition<typeof GCS_KEYS> = {
   hasConditionalWrites: true,
   location: ({ endpoint, bucket, prefix }) => [new URL(endpoint).origin, bucket, prefix],
   prefix: ({ prefix }) => prefix,
-  cloud: { credentialsKeys: ['credentials_file'], variables: /^GOOGLE_APPLICATION/ },
+  cloud: { credentialsKey: 'credentials_file', variables: /^GOOGLE_APPLICATION/ },
   errors: GCS_ERRORS,
   advice: { readPermission: 'storage.objects.get' },
   open: openGcs,

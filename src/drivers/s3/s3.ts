@@ -45,7 +45,7 @@ export const s3: DriverDefinition<typeof S3_KEYS> = {
   prefix: ({ s3_key_prefix }) => s3_key_prefix,
   staticName: ({ s3_static_snapshot_name }) => s3_static_snapshot_name,
   cloud: {
-    credentialsKeys: ['access_key_id'],
+    credentialsKey: 'access_key_id',
     variables: /^AWS_(ACCESS|SECRET|SESSION|PROFILE)/,
     isOtherProvider,
   },

@@ -345,6 +345,23 @@ describe('check', () => {
     expect(warnings).toEqual(isIdentityShared ? [expect.objectContaining({ destination: 'gcp' })] : []);
   });
 
+  it.each([
+    { login: 'the client secret', options: {}, warningCount: 0 },
+    { login: 'a managed identity', options: { clientId: 'identity' }, warningCount: 1 },
+  ])('only counts a client secret as separate credentials if it is used: $login', async ({
+    options,
+    warningCount,
+  }) => {
+    const vault = await startFakeLeader({ 'sys/seal-status': ok({ ...SEAL_STATUS, type: 'azurekeyvault' }) });
+    // Without TLS, Azure's library requests no token.
+    const endpoint = 'http://127.0.0.1:1/account';
+    const azure_storage = { container_name: 'box', endpoint, client_secret: SECRET, options };
+    const fixture = await createCliFixture({ settings: { addr: vault.address, azure_storage } });
+    const { problems } = await runJson(fixture, 'check');
+    const warnings = problems.filter(({ message }) => String(message).includes('same identity'));
+    expect(warnings).toHaveLength(warningCount);
+  });
+
   it('names the request that Vault denied', async () => {
     const vault = await startFakeLeader({ 'auth/approle/login': refused(400, 'invalid role or secret ID') });
     const credentials = { token: undefined, role_id: 'role', secret_id: SECRET };

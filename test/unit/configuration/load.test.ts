@@ -341,6 +341,12 @@ describe('the variables of a service principal in snapshot.env', () => {
     expect(ignored).toEqual([expect.stringContaining(fix), expect.stringContaining(fix)]);
   });
 
+  it('cannot make a destination with another login invalid', async () => {
+    const variables = 'AZURE_AUTHORITY_HOST=login.microsoftonline.us\n';
+    const { destinations } = await loadWith({ account_key: 'a2V5' }, variables);
+    expect(destinations).toHaveLength(1);
+  });
+
   it('only get a note if the destination has "account_key"', async () => {
     const { ignored, warnings } = await loadWith({ account_key: 'a2V5' }, VARIABLES);
     expect(ignored).toEqual([]);

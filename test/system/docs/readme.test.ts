@@ -39,6 +39,7 @@ const PLACEHOLDERS = {
   '<region>': 'eu-central-1',
 };
 const SMALLEST_CONFIG = '/etc/vault.d/snapshot.json';
+const OLD_CONFIG = '/etc/vault-snapshotd/old-config';
 const NEW_CONFIG = '/etc/vault-snapshotd/snapshot.json';
 const RUN_DONE = 'sudo journalctl --unit vault-snapshotd --grep event=run_done';
 
@@ -85,7 +86,7 @@ it.each([
   );
   expect((await leader.type(CHECK!.commands)).code).not.toBe(0);
   await expectOldDaemonToWork(leader);
-  await leader.must(`sudo mv ${NEW_CONFIG} /root; sudo mv /etc/vault.d/snapshot.old ${SMALLEST_CONFIG}
+  await leader.must(`sudo mv ${NEW_CONFIG} /root; sudo mv ${OLD_CONFIG} ${SMALLEST_CONFIG}
     sudo systemctl restart vault-snapshotd`);
   await expectOldDaemonToWork(leader);
   await follow(leader, RENAME!);
@@ -105,6 +106,8 @@ it.each([
   for (const prompt of [1, 2]) await workstation.paste(copy, prompt);
   expect(await standby.must('sudo ls /etc/vault-snapshotd')).toBe('');
   await workstation.paste(copy);
+  // A copy of the leader's old file would replace the standby's own, if the reader has renamed that, too.
+  await standby.must(`sudo test ! -e ${OLD_CONFIG}`);
   for (const node of nodes) {
     const checked = await follow(node, forDestination(CHECK!));
     expect(checked).toMatch(new RegExp(`^connection +ok +https://${node.name}:8200`, 'm'));
@@ -121,6 +124,7 @@ it.each([
   for (const node of nodes) {
     await follow(node, REMOVE!);
     expect(await node.must('ls /etc/vault.d')).toBe('vault.hcl\n');
+    await node.must(`sudo test ! -e ${OLD_CONFIG}`);
     await node.must('sudo vault-snapshotd check');
   }
 

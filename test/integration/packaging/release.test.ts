@@ -53,6 +53,10 @@ describe('a release', () => {
     expect(readme).toContain(`oci://ghcr.io/acme/charts/vault-snapshotd --version ${PACKAGE.version} `);
     expect(readme).toContain(`(${SOURCE_URL}/docs/kubernetes.md)`);
     expect(readme).not.toMatch(/REGISTRY|clone/);
+
+    const notes = readFileSync(join(chart, 'templates/NOTES.txt'), 'utf8');
+    expect(notes).toContain('The daemon takes a snapshot when it starts.');
+    expect(notes).not.toMatch(/docker|registry/);
   });
 
   it('links its alerts to public pages', async () => {

@@ -83,6 +83,14 @@ it('sets up three nodes with one command, logs no secret, and changes nothing in
   expect(await runPlaybook('--limit vault-1')).toMatchObject({ code: 0 });
   expect((await readProcessIds())[0]).not.toBe(processIds[0]);
 
+  // The notes of a successful check are shown without -v.
+  const settings = { addr: first.address, local_storage: { path: '/var/lib/vault-snapshotd/snapshots' } };
+  const variables = JSON.stringify({ vault_snapshotd_settings: settings });
+  expect(await runDocumentedCommand(directory, `--limit vault-1 -e '${variables}'`)).toMatchObject({
+    code: 0,
+    stdout: expect.stringMatching(/note.*state directory/),
+  });
+
   // The installation of a package shows why another unit cannot start.
   await first.must(`install -m 0600 /etc/vault-snapshotd/snapshot.json /etc/vault.d/watch.json
     dpkg --remove vault-snapshotd

@@ -26,7 +26,7 @@ const exec = promisify(execFile);
 const PROGRAM = '/opt/program/bin/vault-snapshotd';
 const JOIN = `vault operator raft join -leader-ca-cert=@/etc/vault.d/ca.pem https://vault-2.example.com:8200
 vault operator unseal`;
-/** On a busy machine, six runs of the playbook take longer than the usual timeout. */
+/** On a busy machine, seven runs of the playbook take longer than the usual timeout. */
 const TIMEOUT_MS = 1_800_000;
 const INLINE_SECRET = 'a-secret-in-the-configuration';
 const VARIABLE_SECRET = 'a-secret-in-the-environment-file';

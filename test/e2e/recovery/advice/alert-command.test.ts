@@ -171,7 +171,7 @@ describe('after an interrupted disable of KV version 2', () => {
   async function createHalfDisabledEngine(record: string) {
     const vault = await vaultForTest({ extraConfig: 'raw_storage_endpoint = true' });
     // If this process stalls, Vault can finish the disable first. The setup then starts over.
-    while (true) {
+    for (let attempt = 0; attempt < 10; attempt += 1) {
       const fixture = await createRecoveryFixture(vault);
       await configureDaemon(fixture, { retain: 3 });
       await vault.write('sys/mounts/apps', { type: 'kv', options: { version: '2' } });
@@ -185,6 +185,7 @@ describe('after an interrupted disable of KV version 2', () => {
       });
       if ('apps/' in mounts) return { vault, fixture, complete };
     }
+    throw new Error('Vault finished each disable before the test could interrupt it');
   }
 
   /** Starts to disable `apps/`, and stops Vault's deletions as soon as this record is gone. */

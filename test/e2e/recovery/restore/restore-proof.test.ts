@@ -20,7 +20,6 @@ import { itConcurrent } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
-import { UploadGate } from '../../../support/proxies/upload-gate.ts';
 import { createToken, fillVault } from '../../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -51,15 +50,19 @@ itConcurrent('fails if its upload is cut off while another host restores the clu
   const node = await vaultForTest();
   // A stopped upload is only incomplete if the snapshot exceeds the buffers of two sockets, up to 36 MB.
   await fillVault(node, 56 * MB);
-  const gate = await UploadGate.open(node.settings.port);
-  const { ada, bob, name } = await prepareTwoHosts(node, gate.address);
-  const uploadStopped = gate.stopAfter(2 * MB);
+  // The upload stops at the proxy. In Vault, it would block Ada's restore until Vault's read timeout ends it.
+  let upload: Exchange | undefined;
+  const proxy = await proxyForTest(node.address, async (exchange) => {
+    if (isRestore(exchange)) upload = exchange;
+    else await passThrough(exchange);
+  });
+  const { ada, bob, name } = await prepareTwoHosts(node, proxy.address);
   const bobRestore = runRestore(bob, '--confirm', name);
-  await uploadStopped;
+  const bobUpload = await until("Bob's upload", async () => upload);
   const adaOutput = await runRestore(ada, '--confirm', name);
   expect(adaOutput.code, adaOutput.stderr).toBe(0);
   expect(messagesOf(adaOutput)).toContain('the snapshot has no canary');
-  gate.cut();
+  bobUpload.cut();
   const output = await bobRestore;
   expect(messagesOf(output), output.stderr).toContain('another restore');
   expect(output.code).toBe(5);

@@ -1,6 +1,5 @@
 // Tests the errors that a slow upload and a lost quorum cause, and follows their advice to the end.
 
-import { readFile } from 'node:fs/promises';
 import { expect } from 'vitest';
 import {
   clusterNameOf,
@@ -12,6 +11,7 @@ import {
 import { itConcurrent, onTestFinished } from '../../../support/helpers/test-end.ts';
 import { passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
+import { forwardUntilTimeout } from '../../../support/proxies/stalled-upload.ts';
 import { startCluster } from '../../../support/servers/vault/cluster.ts';
 import { emptyVaultForTest, vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -24,13 +24,7 @@ async function startSlowLine(server: VaultNode): Promise<string> {
   let uploads = 0;
   const proxy = await proxyForTest(server.address, async (exchange) => {
     if (!isRestore(exchange) || ++uploads > 1) return await passThrough(exchange);
-    const archive = Buffer.concat(await exchange.incoming.toArray());
-    const hasTimedOut = async () => (await readFile(server.logFile, 'utf8')).includes('i/o timeout');
-    const sendHalf = async function* () {
-      yield archive.subarray(0, archive.length / 2);
-      await server.until('the upload to time out', hasTimedOut);
-    };
-    return await exchange.relay(await exchange.forward(sendHalf()));
+    return await exchange.relay(await forwardUntilTimeout(exchange, server));
   });
   return proxy.address;
 }

@@ -20,6 +20,7 @@ import { itConcurrent } from '../../../support/helpers/test-end.ts';
 import { until } from '../../../support/helpers/wait.ts';
 import { type Exchange, passThrough } from '../../../support/proxies/proxy.ts';
 import { proxyForTest } from '../../../support/proxies/proxy-for-test.ts';
+import { forwardUntilTimeout } from '../../../support/proxies/stalled-upload.ts';
 import { createToken, fillVault } from '../../../support/servers/vault/vault-data.ts';
 import { vaultForTest } from '../../../support/servers/vault/vault-for-test.ts';
 import type { VaultNode } from '../../../support/servers/vault/vault-node.ts';
@@ -64,6 +65,25 @@ itConcurrent('fails if its upload is cut off while another host restores the clu
   expect(messagesOf(adaOutput)).toContain('the snapshot has no canary');
   bobUpload.cut();
   const output = await bobRestore;
+  expect(messagesOf(output), output.stderr).toContain('another restore');
+  expect(output.code).toBe(5);
+  expect(await secretOf(node)).toBe('from Ada');
+});
+
+itConcurrent('fails if its upload times out in Vault while another host restores the cluster', async () => {
+  const node = await vaultForTest();
+  // Bob's host only gets Vault's error after Ada's restore. Before that, nothing would have changed.
+  const delayError = async (exchange: Exchange) => {
+    const response = await forwardUntilTimeout(exchange, node);
+    const adaOutput = await runRestore(ada, '--confirm', name);
+    expect(adaOutput.code, adaOutput.stderr).toBe(0);
+    await exchange.relay(response);
+  };
+  const proxy = await proxyForTest(node.address, (exchange) =>
+    isRestore(exchange) ? delayError(exchange) : passThrough(exchange),
+  );
+  const { ada, bob, name } = await prepareTwoHosts(node, proxy.address);
+  const output = await runRestore(bob, '--confirm', name);
   expect(messagesOf(output), output.stderr).toContain('another restore');
   expect(output.code).toBe(5);
   expect(await secretOf(node)).toBe('from Ada');

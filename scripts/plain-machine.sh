@@ -65,7 +65,8 @@ flock "$lock"
 work=$(chroot "$root" mktemp -d "$home/clone.XXXXXX")
 trap 'rm -rf "${root:?}$work"' EXIT
 
-git clone --quiet "$here" "$root$work/project"
+# The name has a space, so that a test fails if it does not quote a path.
+git clone --quiet "$here" "$root$work/my project"
 # The clone needs this host's settings to reach the npm and Python registries.
 for name in "${trust[@]}"; do
   file=${!name:-}
@@ -86,4 +87,4 @@ mount -t tmpfs tmpfs "$root/dev/shm"
 
 # shellcheck disable=SC2016
 "${enter[@]}" env -i PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin "HOME=$home" TERM=dumb LANG=C.UTF-8 \
-  bash -c '. "$1/env"; cd "$1/project"; shift; exec "$@"' bash "$work" "$@" {lock}>&-
+  bash -c '. "$1/env"; cd "$1/my project"; shift; exec "$@"' bash "$work" "$@" {lock}>&-

@@ -152,7 +152,7 @@ describe('a command', () => {
     await enter('bg\n');
     await until('the command to wait', () => isInState('S'));
     // The second line waits in the terminal while Node starts.
-    await enter(`${process.execPath} -e 0; read -r line\ntext\n`);
+    await enter(`${toShellWord(process.execPath)} -e 0; read -r line\ntext\n`);
     terminal.type('fg\n');
     await untilHidden();
     terminal.type(`${SECRET}\r`);

@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process';
 import { chmod, mkdir, rm, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { NEVER_ABORTED } from '../../../src/base/async/timeout.ts';
 import { keyPrefix, objectKey } from '../../../src/base/object-key.ts';
@@ -215,7 +216,7 @@ export class Host {
     if (store !== 'local' && jumpMs === 0) return {};
 
     const preload = {
-      NODE_OPTIONS: `--import=${join(import.meta.dirname, 'preload.ts')}`,
+      NODE_OPTIONS: `--import=${pathToFileURL(join(import.meta.dirname, 'preload.ts'))}`,
       FAULTS_SERVER: this.preload.address,
     };
     return {

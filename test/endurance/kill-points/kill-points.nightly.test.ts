@@ -2,6 +2,7 @@
 // the operations and sends the signal.
 
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import {
   createProgramFixture,
@@ -49,7 +50,7 @@ afterAll(() => removeVault(vault));
 /** Kills the program at this operation. Resolves with false if it exits before that. */
 async function runAndKill({ config }: ProgramFixture, operation: number, moment: string): Promise<boolean> {
   const env = {
-    NODE_OPTIONS: `--import=${join(import.meta.dirname, 'preload.ts')}`,
+    NODE_OPTIONS: `--import=${pathToFileURL(join(import.meta.dirname, 'preload.ts'))}`,
     KILL_AT: `${operation} ${moment}`,
   };
   const { code, signal, stderr } = await runProgram(['--once', '--config', config], env);

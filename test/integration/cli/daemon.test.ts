@@ -278,6 +278,25 @@ it('warns about ignored keys at startup and keeps running', async () => {
   expect(host.stderr).toContain('jitter: unknown key event=config_warning');
 });
 
+it.each([
+  { addresses: { to: ['root'] }, invalid: 'root' },
+  { addresses: { to: ['ops@example.com', 'admin@'] }, invalid: 'admin@' },
+  { addresses: { from: 'vault', to: ['root@localhost'] }, invalid: 'vault' },
+])('takes snapshots if the email address $invalid has no domain, but fails "check"', async ({
+  addresses,
+  invalid,
+}) => {
+  const { fixture } = await startDaemonWithVault({ email: { server: 'smtp://127.0.0.1:1', ...addresses } });
+  expect(await fixture.stored()).toHaveLength(1);
+
+  const { code, problems } = await runJson(fixture, 'check');
+
+  expect(code).toBe(78);
+  expect(problems.filter((problem) => problem.code)).toMatchObject([
+    { message: `email: "${invalid}" has no domain`, fix: 'write it like root@localhost' },
+  ]);
+});
+
 it('queues a request during a run, keeps it across a reload and answers it on shutdown', async () => {
   const { vault, fixture, host, ended, reload } = await startDaemonWithVault();
   const download = vault.hold('sys/storage/raft/snapshot');

@@ -21,6 +21,7 @@ import { LEADER_STATUS, ok, refused, SEAL_STATUS } from '../../support/fixtures/
 import { verifyArchiveBuffer } from '../../support/fixtures/verify-archive-buffer.ts';
 import { scratchDirectory } from '../../support/helpers/scratch.ts';
 import { until } from '../../support/helpers/wait.ts';
+import { MailServer } from '../../support/servers/mail-server.ts';
 
 const STANDBY = {
   'sys/leader': ok({ ...LEADER_STATUS, is_self: false, leader_address: 'http://10.0.0.2:8200' }),
@@ -309,6 +310,25 @@ describe('check', () => {
       code: 78,
       problem: { subject: 'alerts', message: 'no webhook, email address or heartbeat is configured' },
     });
+  });
+
+  it.each([
+    { to: ['ops@example.com'], line: /ok +sent an alert to [\d.:]+$/m },
+    {
+      to: ['refused@a.example', 'ops@example.com', 'refused@b.example', 'root'],
+      line: /ok +sent an alert to [\d.:]+, but not to refused@a.example, refused@b.example, root$/m,
+    },
+    {
+      to: ['refused@a.example', 'refused@b.example'],
+      line: /FAIL.*no such mailbox; not sent to refused@a.example, refused@b.example/,
+    },
+  ])('names each recipient that did not get the test alert: $to', async ({ to, line }) => {
+    const [vault, mail] = await Promise.all([startFakeLeader(), MailServer.start()]);
+    const fixture = await createCliFixture({
+      settings: { addr: vault.address, email: { server: mail.address, to }, ca_cert: mail.caFile },
+    });
+    const { stdout } = await fixture.call(['check', '--send-alert']);
+    expect(stdout).toMatch(line);
   });
 
   it.each([

@@ -4,12 +4,14 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { request } from 'node:http';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { takenAt } from '../../../../src/core/snapshot/name.ts';
 import { snapshotsIn } from '../../../support/fixtures/program-fixture.ts';
 import {
   clusterNameOf,
   createRecoveryFixture,
   type RecoveryFixture,
 } from '../../../support/fixtures/recovery-fixture.ts';
+import { onTestFinished } from '../../../support/helpers/test-end.ts';
 import { untilTrue } from '../../../support/helpers/wait.ts';
 import { OPENBAO, TESTED_PROGRAM, TESTED_SERVER } from '../../../support/servers/install/binaries.ts';
 import { removeVault, startVault } from '../../../support/servers/vault/vault.ts';
@@ -148,10 +150,32 @@ describe('after an interrupted disable of KV version 2', () => {
     expect(await snapshotsIn(fixture.destination)).toEqual([complete, ...later.slice(-3)]);
 
     await followAlert(fixture, vault);
-    for (const path of SECRETS) {
-      const { json } = await vault.request('GET', path, undefined, vault.rootToken);
-      expect(json.data, path).toMatchObject({ data: { password: `latest of ${path}` } });
-    }
+    await expectLatestValues(vault);
+  });
+
+  it('recovers every secret from a saved snapshot while the rest of the engine is moved aside', async () => {
+    const { vault, fixture } = await createHalfDisabledEngine('salt');
+    const read = (path: string) => vault.request('GET', path, undefined, vault.rootToken);
+    const run = async (...args: readonly string[]) => {
+      const { code, stderr } = await fixture.call([...args, '--config', fixture.config], {}, () =>
+        clusterNameOf(vault),
+      );
+      expect(code, stderr).toBe(0);
+    };
+    const { uuid } = (await read('sys/mounts/apps')).json.data as { uuid: string };
+    const incomplete = await fixture.take();
+    const original = process.cwd();
+    onTestFinished(() => process.chdir(original));
+    process.chdir(fixture.directory);
+
+    await run('download', '--before', takenAt(incomplete)!.toISOString(), 'before.snap');
+    const { data } = await vault.write('sys/remount', { from: 'apps/', to: 'apps-rest/' });
+    const status = `sys/remount/status/${(data as { migration_id: string }).migration_id}`;
+    await vault.until('the move', async () => (await read(status)).text.includes('success'));
+    await run('recover', 'apps/', '--snapshot', './before.snap');
+
+    await expectLatestValues(vault);
+    expect((await read('sys/mounts')).json.data).toMatchObject({ 'apps-rest/': { uuid } });
   });
 
   it('links to the guide if the engine is still tainted', async () => {
@@ -166,6 +190,13 @@ describe('after an interrupted disable of KV version 2', () => {
       fix: expect.stringContaining('docs/recover-engines.md#if-the-disable-was-interrupted'),
     });
   });
+
+  async function expectLatestValues(vault: VaultNode): Promise<void> {
+    for (const path of SECRETS) {
+      const { json } = await vault.request('GET', path, undefined, vault.rootToken);
+      expect(json.data, path).toMatchObject({ data: { password: `latest of ${path}` } });
+    }
+  }
 
   /** Fills `apps/`, takes the snapshot `complete`, and disables the engine until Vault has deleted this record. */
   async function createHalfDisabledEngine(record: string) {

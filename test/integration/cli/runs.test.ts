@@ -332,6 +332,19 @@ describe('check', () => {
   });
 
   it.each([
+    [['ops@example.com', 'hvs.misplacedMisplacedMisplaced']],
+    [['hvs.misplacedMisplacedMisplaced']],
+  ])('does not show a Vault token that is among the recipients: %j', async (to) => {
+    const mail = await MailServer.start();
+    const fixture = await createCliFixture({
+      settings: { email: { server: mail.address, to }, ca_cert: mail.caFile },
+    });
+    const { stdout } = await fixture.call(['check', '--send-alert']);
+    expect(stdout).toContain('email: "[secret]" has no domain');
+    expect(stdout).not.toContain('misplaced');
+  });
+
+  it.each([
     { settings: {}, isRecommended: false },
     { settings: { notify: { webhook: 'http://127.0.0.1:1' } }, isRecommended: true },
     {

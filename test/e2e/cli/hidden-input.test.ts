@@ -206,7 +206,9 @@ describe.each(INTERPRETERS)('%s create-role.sh', (interpreter) => {
   });
 
   it('hides what is typed while it talks to Vault, even after Ctrl-Z', async () => {
-    const wait = 'echo waiting; read -r line </dev/tty';
+    // Like `vault`, the stand-in reads the policy first. By then, bash has started both sides of the pipe. While it
+    // starts a command, Ctrl-Z can stop that command in spite of the trap.
+    const wait = 'cat >/dev/null; echo waiting; read -r line </dev/tty';
     const { terminal, expectCleanExit } = await startScript('bash', interpreter, wait);
     terminal.type(`${SECRET}\r`);
     await terminal.until('waiting');
